@@ -32,8 +32,8 @@ func (s *session) startApplication(ctx context.Context, project, class string, a
 
 // awaitWhileRunning is await for the work of a process. It fails if the process exits, and its
 // error has the process's output.
-func awaitWhileRunning(ctx context.Context, p *apachekafka.Process, what string, done func() (bool, error)) error {
-	err := await(ctx, what, pollInterval, func() (bool, error) {
+func awaitWhileRunning(ctx context.Context, p *apachekafka.Process, what string, interval time.Duration, done func() (bool, error)) error {
+	err := await(ctx, what, interval, func() (bool, error) {
 		select {
 		case <-p.Done():
 			return false, errors.New("the process exited")
@@ -53,7 +53,7 @@ func awaitRecords(ctx context.Context, p *apachekafka.Process, total int64, coun
 	began := time.Now()
 	progressed := false
 
-	err := awaitWhileRunning(ctx, p, "the records of the backlog", func() (bool, error) {
+	err := awaitWhileRunning(ctx, p, "the records of the backlog", pollInterval, func() (bool, error) {
 		checked := time.Now()
 		arrived := count()
 		if progressed = progressed || arrived > 0; !progressed {

@@ -12,12 +12,10 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/bench"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/harness"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 const (
@@ -43,9 +41,9 @@ type replicated struct {
 }
 
 func (p *replicated) defineLoad(flags *flag.FlagSet) {
-	intFlag(flags, &p.producers, "producers", 4, 1, 64, "concurrent producers")
-	intFlag(flags, &p.batchBytes, "batch", 16<<10, 1<<10, mib, "maximum batch size and raw block size in bytes")
-	intFlag(flags, &p.valueBytes, "record", 1000, 1, mib/2, "record value size in bytes, at most half of --batch")
+	runner.Between(flags, &p.producers, "producers", 4, 1, 64, "concurrent producers")
+	runner.Between(flags, &p.batchBytes, "batch", 16<<10, 1<<10, mib, "maximum batch size and raw block size in bytes")
+	runner.Between(flags, &p.valueBytes, "record", 1000, 1, mib/2, "record value size in bytes, at most half of --batch")
 }
 
 // clusterRows compares three nodes with the raw disk, and the cluster with one dead or frozen node
@@ -57,9 +55,9 @@ func (p *replicated) defineLoad(flags *flag.FlagSet) {
 func clusterRows(flags *flag.FlagSet) (all []row) {
 	p := new(replicated)
 	p.defineLoad(flags)
-	intFlag(flags, &p.partitions, "partitions", 8, 1, 10_000, "partitions")
+	runner.Between(flags, &p.partitions, "partitions", 8, 1, 10_000, "partitions")
 	var rate int
-	intFlag(flags, &rate, "rate", 1000, 1, 100_000, "records per second whose latency is measured")
+	runner.Between(flags, &rate, "rate", 1000, 1, 100_000, "records per second whose latency is measured")
 	total := func(v values) float64 { return replicas * pairedRatio(throughput, healthy, rawDisk)(v) }
 	for _, fault := range []string{"dead", "frozen"} {
 		rounds := func(ctx context.Context) error {
@@ -85,11 +83,8 @@ func (p *replicated) underLoad(run func(context.Context) error, set ...string) f
 		if p.valueBytes > p.batchBytes/2 {
 			return errors.New("--record must be at most half of --batch")
 		}
-		return s.withNodes(ctx, brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: replicas, Set: set}, func(n *nodes) (err error) {
-			p.session, p.values, p.nodes = s, v, n
-			if err := p.createTopic(ctx); err != nil {
-				return err
-			}
+		return s.withTopic(ctx, clusterOf(replicas, set...), p.partitions, nil, func(n *nodes, topic rawclient.Topic) (err error) {
+			p.session, p.values, p.nodes, p.topic = s, v, n, topic
 			cfg := bench.Defaults()
 			cfg.Brokers, cfg.Topic, cfg.Timeout = n.Addrs(), topicName, waitTimeout
 			cfg.Producers, cfg.RecordBytes, cfg.BatchBytes = p.producers, p.valueBytes, p.batchBytes
@@ -102,11 +97,6 @@ func (p *replicated) underLoad(run func(context.Context) error, set ...string) f
 			return errors.Join(run(ctx), p.load.Close(ctx))
 		})
 	}
-}
-
-func (p *replicated) createTopic(ctx context.Context) (err error) {
-	p.topic, err = p.nodes.endpoint().createTopic(ctx, topicName, p.partitions, nil)
-	return err
 }
 
 // round measures the raw disk, the healthy cluster, and the cluster with one node killed or frozen.
@@ -194,7 +184,7 @@ func (p *replicated) settle(ctx context.Context, down int) error {
 		}
 		var why error
 		err := await(ctx, fmt.Sprint("node ", node+1), pollInterval, func() (bool, error) {
-			why = p.checkSettled(ctx, node, down)
+			why = p.checkSettled(node, down)
 			return why == nil, nil
 		})
 		if err != nil {
@@ -205,8 +195,8 @@ func (p *replicated) settle(ctx context.Context, down int) error {
 }
 
 // checkSettled fails if a node's metadata does not satisfy settle.
-func (p *replicated) checkSettled(ctx context.Context, node, down int) error {
-	partitions, err := p.describe(ctx, node)
+func (p *replicated) checkSettled(node, down int) error {
+	partitions, err := p.describe(node)
 	for _, part := range partitions {
 		live := slices.DeleteFunc(part.Replicas, func(id int32) bool { return int(id) == down+1 })
 		switch {
@@ -215,30 +205,16 @@ func (p *replicated) checkSettled(ctx context.Context, node, down int) error {
 		case slices.ContainsFunc(live, func(id int32) bool { return !slices.Contains(part.ISR, id) }):
 			return fmt.Errorf("partition %d has ISR %v", part.Partition, part.ISR)
 		case down == noNode && part.Leader != live[0]:
-			err := p.withConn(ctx, node, func(conn *rawclient.Client) error { return conn.ElectPreferredLeader(p.topic, part.Partition) })
+			err := p.at(node).ask(func(conn *rawclient.Client) error { return conn.ElectPreferredLeader(p.topic, part.Partition) })
 			return errors.Join(fmt.Errorf("partition %d is led by %d, not by %d", part.Partition, part.Leader, live[0]), err)
 		}
 	}
 	return err
 }
 
-// describe returns a node's metadata of all partitions. In it, node n has the broker ID n + 1.
-func (p *replicated) describe(ctx context.Context, node int) (partitions []kmsg.MetadataResponseTopicPartition, err error) {
-	err = p.withConn(ctx, node, func(conn *rawclient.Client) error {
-		resp, err := conn.Metadata(topicName)
-		if err != nil {
-			return err
-		}
-		if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != p.partitions {
-			return fmt.Errorf("node %d does not know all partitions", node+1)
-		}
-		partitions = resp.Topics[0].Partitions
-		return nil
-	})
-	return partitions, err
+// describe returns a node's metadata of all partitions.
+func (p *replicated) describe(node int) ([]partitionInfo, error) {
+	return p.at(node).partitions(topicName, p.partitions)
 }
 
-// withConn calls ask with a connection to a node.
-func (p *replicated) withConn(ctx context.Context, node int, ask func(*rawclient.Client) error) error {
-	return harness.To(p.nodes.Addr(node), waitTimeout).With(ctx, ask)
-}
+func (p *replicated) at(node int) endpoint { return p.nodes.endpoint().node(node) }

@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/tools/bench"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 // The phases of the suite follower, and their own measures.
@@ -48,9 +48,9 @@ type followerRun struct {
 func followerRows(flags *flag.FlagSet) []row {
 	t := &followerRun{replicated: replicated{partitions: 1}}
 	t.defineLoad(flags)
-	intFlag(flags, &t.frozenSeconds, "frozen", 60, 1, 3600, "seconds for which the follower is frozen")
-	intFlag(flags, &t.syncMillis, "sync", 8000, 1, 600_000, "milliseconds for each fdatasync (of at most 8 MiB) on the slow disk")
-	intFlag(flags, &t.behindMiB, "behind", 2048, 1, 1<<20, "lag in MiB when the follower returns")
+	runner.Between(flags, &t.frozenSeconds, "frozen", 60, 1, 3600, "seconds for which the follower is frozen")
+	runner.Between(flags, &t.syncMillis, "sync", 8000, 1, 600_000, "milliseconds for each fdatasync (of at most 8 MiB) on the slow disk")
+	runner.Between(flags, &t.behindMiB, "behind", 2048, 1, 1<<20, "lag in MiB when the follower returns")
 	const unavailableMax = 5000
 	targets := []target{
 		atMost("frozen: p99", pairedRatio(p99, whileFrozen, healthy), 2, "× healthy"),
@@ -89,7 +89,7 @@ func (t *followerRun) baseline(ctx context.Context) error {
 	if err := t.settle(ctx, noNode); err != nil {
 		return err
 	}
-	part, err := t.partition(ctx)
+	part, err := t.partition()
 	if err != nil {
 		return err
 	}
@@ -111,21 +111,21 @@ func (t *followerRun) baseline(ctx context.Context) error {
 
 // runScenario runs one scenario and then checks the term and the record count.
 func (t *followerRun) runScenario(ctx context.Context, scenario func(context.Context) error) error {
-	before, err := t.partition(ctx)
+	before, err := t.partition()
 	if err != nil {
 		return err
 	}
 	if err := scenario(ctx); err != nil {
 		return err
 	}
-	after, err := t.partition(ctx)
+	after, err := t.partition()
 	if err != nil {
 		return err
 	}
 	if after.LeaderEpoch > before.LeaderEpoch+1 {
 		return fmt.Errorf("the term rose from %d to %d", before.LeaderEpoch, after.LeaderEpoch)
 	}
-	return t.withConn(ctx, int(after.Leader)-1, func(conn *rawclient.Client) error {
+	return t.at(int(after.Leader) - 1).ask(func(conn *rawclient.Client) error {
 		_, end, err := conn.Offsets(t.topic, 0)
 		if err == nil && int64(end) != t.load.Acknowledged() {
 			err = fmt.Errorf("%d records stored, want %d", end, t.load.Acknowledged())
@@ -137,11 +137,11 @@ func (t *followerRun) runScenario(ctx context.Context, scenario func(context.Con
 // deleteRecords frees the disk and waits, because removing gigabytes slows the disk for seconds and
 // would distort the next measurement.
 func (t *followerRun) deleteRecords(ctx context.Context) error {
-	part, err := t.partition(ctx)
+	part, err := t.partition()
 	if err != nil {
 		return err
 	}
-	return t.withConn(ctx, int(part.Leader)-1, func(conn *rawclient.Client) error {
+	return t.at(int(part.Leader) - 1).ask(func(conn *rawclient.Client) error {
 		_, err := conn.DeleteRecords(t.topic, 0, -1)
 		return errors.Join(err, pause(ctx, 2*t.cfg.duration))
 	})
@@ -195,13 +195,13 @@ func (t *followerRun) farBehind(ctx context.Context) error {
 		return err
 	}
 	return t.catchUp(ctx, afterStopped, func() error {
-		return errors.Join(t.restart(ctx), t.elect(ctx, afterStopped, kerr.PreferredLeaderNotAvailable))
+		return errors.Join(t.restart(ctx), t.elect(afterStopped, kerr.PreferredLeaderNotAvailable))
 	})
 }
 
 func (t *followerRun) leads(ctx context.Context) error {
 	return t.watch(ctx, whileLeading, func() error {
-		return errors.Join(t.elect(ctx, whileLeading, kerr.ElectionNotNeeded), pause(ctx, t.cfg.duration))
+		return errors.Join(t.elect(whileLeading, kerr.ElectionNotNeeded), pause(ctx, t.cfg.duration))
 	})
 }
 
@@ -244,8 +244,8 @@ func summarizePhase(r *bench.Result) sample {
 }
 
 // elect requests a leadership transfer to the follower. It must succeed, or fail with rejection.
-func (t *followerRun) elect(ctx context.Context, phase string, rejection *kerr.Error) error {
-	return t.withConn(ctx, (t.follower+1)%replicas, func(conn *rawclient.Client) error {
+func (t *followerRun) elect(phase string, rejection *kerr.Error) error {
+	return t.at((t.follower + 1) % replicas).ask(func(conn *rawclient.Client) error {
 		started := time.Now()
 		err := conn.ElectPreferredLeader(t.topic, 0)
 		t.record(t.values, phase, sample{electionTime: millis(time.Since(started))})
@@ -266,20 +266,13 @@ func (t *followerRun) awaitInSync(ctx context.Context, inSync bool) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	return await(ctx, fmt.Sprint("the follower's ISR membership to be ", inSync), scrapeInterval, func() (bool, error) {
-		part, err := t.partition(ctx)
+		part, err := t.partition()
 		return err == nil && slices.Contains(part.ISR, int32(t.follower+1)) == inSync, nil
 	})
 }
 
 // partition returns the partition's metadata from a node other than the follower. It fails if there
 // is no leader.
-func (t *followerRun) partition(ctx context.Context) (part kmsg.MetadataResponseTopicPartition, err error) {
-	partitions, err := t.describe(ctx, (t.follower+1)%replicas)
-	if err != nil {
-		return part, err
-	}
-	if partitions[0].Leader < 0 {
-		return part, errors.New("the partition has no leader")
-	}
-	return partitions[0], nil
+func (t *followerRun) partition() (partitionInfo, error) {
+	return t.at((t.follower + 1) % replicas).firstPartition(topicName)
 }

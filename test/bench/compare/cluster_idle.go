@@ -11,10 +11,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/bench"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 const (
@@ -29,7 +28,7 @@ const (
 // takes about four minutes. The targets are meant for 10,000 partitions on two cores.
 func idleRows(flags *flag.FlagSet) []row {
 	p := new(replicated)
-	intFlag(flags, &p.partitions, "partitions", 10_000, 1, 10_000, "partitions")
+	runner.Between(flags, &p.partitions, "partitions", 10_000, 1, 10_000, "partitions")
 	return []row{{name: "idle", title: "idle partitions on three nodes", measure: p.idle, targets: []target{
 		atMost("creation", medianOf(creation, elapsedTime), 15, "s"),
 		atMost("CPU per node", medianOf(healthy, cpuShare), 5, "% of a core"),
@@ -41,12 +40,16 @@ func idleRows(flags *flag.FlagSet) []row {
 
 func (p *replicated) idle(s *session, ctx context.Context, v values) error {
 	const victim = replicas - 1
-	cfg := brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: replicas, Wrapper: func(int) []string {
+	cfg := brokerproc.ClusterConfig{Nodes: replicas, Wrapper: func(int) []string {
 		return []string{"sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$@"`, idleFileLimit), "sh"}
 	}}
 	return s.withNodes(ctx, cfg, func(n *nodes) error {
 		p.session, p.values, p.nodes = s, v, n
-		if err := p.timed(creation, noNode, func() error { return p.createTopic(ctx) }); err != nil {
+		create := func() error {
+			_, err := n.endpoint().createTopic(ctx, topicName, p.partitions, nil)
+			return err
+		}
+		if err := p.timed(creation, noNode, create); err != nil {
 			return err
 		}
 		if err := p.measureIdle(ctx, healthy, noNode); err != nil {
@@ -82,8 +85,8 @@ func (p *replicated) timed(subject string, down int, step func() error) error {
 // replicas in sync. It polls so rarely that the large Metadata responses do not slow the nodes.
 func (p *replicated) awaitLeaders(ctx context.Context, down, inSync int) error {
 	return await(ctx, "all partitions", 2*scrapeInterval, func() (bool, error) {
-		partitions, err := p.describe(ctx, 0)
-		return !slices.ContainsFunc(partitions, func(part kmsg.MetadataResponseTopicPartition) bool {
+		partitions, err := p.describe(0)
+		return !slices.ContainsFunc(partitions, func(part partitionInfo) bool {
 			return part.Leader <= 0 || int(part.Leader) == down+1 || len(part.ISR) < inSync
 		}), err
 	})

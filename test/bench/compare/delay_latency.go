@@ -33,12 +33,8 @@ func inRoundTrips(name, subject, measure string, limit float64) target {
 
 // linkLatency measures the latencies of light loads on three nodes with delayed links.
 func (s *session) linkLatency(ctx context.Context, v values) error {
-	return s.withNodes(ctx, s.linkedNodes("auto.leader.rebalance.enable=false"), func(n *nodes) error {
+	return s.withTopic(ctx, linkedNodes("auto.leader.rebalance.enable=false"), 1, nil, func(n *nodes, topic rawclient.Topic) error {
 		e := n.endpoint()
-		topic, err := e.createTopic(ctx, topicName, 1, nil)
-		if err != nil {
-			return err
-		}
 		setRoundTrip(n.Links, replicas, shortTrip)
 		readAfterLeader := func(step int) func(context.Context, time.Duration) (sample, error) {
 			return func(ctx context.Context, trip time.Duration) (sample, error) {
@@ -89,7 +85,7 @@ func (s *lastSource) OnFetchBatchRead(broker kgo.BrokerMetadata, _ string, _ int
 
 // commitOffsets measures commits to consumer groups without members, one commit at a time.
 func (s *session) commitOffsets(ctx context.Context, e endpoint, topic rawclient.Topic, trip time.Duration) (sample, error) {
-	client, err := kgo.NewClient(kgo.SeedBrokers(e.addrs...))
+	client, err := e.newClient()
 	if err != nil {
 		return nil, err
 	}
@@ -120,21 +116,4 @@ func (s *session) commitOffsets(ctx context.Context, e endpoint, topic rawclient
 		times = append(times, millis(time.Since(started)))
 	}
 	return delayedSample(bench.Latency{Count: int64(len(times)), MinMs: slices.Min(times), P50Ms: median(times)}, trip)
-}
-
-// firstPartition returns the metadata of a topic's partition 0. It fails if there is no leader.
-func (e endpoint) firstPartition(topic string) (part kmsg.MetadataResponseTopicPartition, err error) {
-	c, err := e.dial()
-	if err != nil {
-		return part, err
-	}
-	defer func() { _ = c.Close() }()
-	resp, err := c.Metadata(topic)
-	if err != nil {
-		return part, err
-	}
-	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) == 0 || resp.Topics[0].Partitions[0].Leader < 0 {
-		return part, fmt.Errorf("topic %s has no leader", topic)
-	}
-	return resp.Topics[0].Partitions[0], nil
 }

@@ -17,8 +17,8 @@ import (
 const shortTrip, longTrip = 10 * time.Millisecond, 30 * time.Millisecond
 
 // linkedNodes returns the configuration of three nodes in three racks, with proxies between them.
-func (s *session) linkedNodes(set ...string) brokerproc.ClusterConfig {
-	return brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: replicas, Links: true, Racks: true, Set: set}
+func linkedNodes(set ...string) brokerproc.ClusterConfig {
+	return brokerproc.ClusterConfig{Nodes: replicas, Links: true, Racks: true, Set: set}
 }
 
 // setRoundTrip delays the links between the first count nodes by half a round trip each way.

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // The subjects of the rows that compare rates on three nodes.
@@ -34,7 +34,7 @@ func (s *session) withAndWithoutDelay(ctx context.Context, v values, run func(co
 // permits 1.3 GiB/s at the long round trip.
 func (s *session) linkProduce(ctx context.Context, v values) error {
 	return s.withAndWithoutDelay(ctx, v, func(ctx context.Context, trip time.Duration) (sample, error) {
-		return s.flatOutOnNewNodes(ctx, s.linkedNodes(), trip, load{partitions: 1, producers: 16, batchBytes: 512 << 10})
+		return s.flatOutOnNewNodes(ctx, linkedNodes(), trip, load{partitions: 1, producers: 16, batchBytes: 512 << 10})
 	})
 }
 
@@ -42,7 +42,7 @@ func (s *session) linkProduce(ctx context.Context, v values) error {
 func (s *session) clusterBatches(ctx context.Context, v values) error {
 	of := func(subject string, l load) contender {
 		return contender{subject, func() (sample, error) {
-			return s.flatOutOnNewNodes(ctx, brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: replicas}, 0, l)
+			return s.flatOutOnNewNodes(ctx, clusterOf(replicas), 0, l)
 		}}
 	}
 	return s.alternate(ctx, v, of(manySmall, smallBatches), of(fewLarge, load{partitions: 6, producers: 1, batchBytes: 512 << 10}))
@@ -50,10 +50,7 @@ func (s *session) clusterBatches(ctx context.Context, v values) error {
 
 // flatOutOnNewNodes measures a load on a cluster of its own, with a round trip if that has links.
 func (s *session) flatOutOnNewNodes(ctx context.Context, cfg brokerproc.ClusterConfig, trip time.Duration, l load) (got sample, err error) {
-	err = s.withNodes(ctx, cfg, func(n *nodes) error {
-		if _, err := n.endpoint().createTopic(ctx, topicName, l.partitions, nil); err != nil {
-			return err
-		}
+	err = s.withTopic(ctx, cfg, l.partitions, nil, func(n *nodes, _ rawclient.Topic) error {
 		if cfg.Links {
 			setRoundTrip(n.Links, replicas, trip)
 		}
@@ -70,7 +67,7 @@ func (s *session) flatOutOnNewNodes(ctx context.Context, cfg brokerproc.ClusterC
 
 // linkRebuild fills a partition with one replica, and measures the rate of adding a second.
 func (s *session) linkRebuild(ctx context.Context, v values) error {
-	return s.withNodes(ctx, s.linkedNodes(fmt.Sprint("replica.catchup.rate=", int64(1)<<40)), func(n *nodes) error {
+	return s.withNodes(ctx, linkedNodes(fmt.Sprint("replica.catchup.rate=", int64(1)<<40)), func(n *nodes) error {
 		cfg := load{producers: 1, batchBytes: 512 << 10}.config(n.endpoint(), "", 0, 0)
 		cfg.Partitions, cfg.ReplicationFactor, cfg.KeepTopic = 1, 1, true
 		cfg.Records = int64(s.cfg.duration.Seconds() * rebuildBytesPerSecond / recordBytes)
@@ -109,8 +106,8 @@ func (n *nodes) rebuild(ctx context.Context, topic string) (took time.Duration, 
 		return 0, err
 	}
 	leader, learner := part.Leader, part.Leader%replicas+1
-	e.addrs = []string{n.Addr(int(leader) - 1)} // the leader is the first to know the ISR
-	client, err := kgo.NewClient(kgo.SeedBrokers(e.addrs...))
+	atLeader := e.node(int(leader) - 1) // the leader is the first to know the ISR
+	client, err := atLeader.newClient()
 	if err != nil {
 		return 0, err
 	}
@@ -121,7 +118,7 @@ func (n *nodes) rebuild(ctx context.Context, topic string) (took time.Duration, 
 	}
 	awaitInSync := func(want bool) error {
 		return await(ctx, "the ISR to change", pollInterval, func() (bool, error) {
-			part, err := e.firstPartition(topic)
+			part, err := atLeader.firstPartition(topic)
 			return slices.Contains(part.ISR, learner) == want, err
 		})
 	}

@@ -29,27 +29,23 @@ func (s *session) fetch(ctx context.Context, v values) error {
 	raw := rawclient.Plain(value).Bytes()
 	duration := s.cfg.duration / 2
 	return s.alternate(ctx, v,
-		contender{oncemq, func() (got sample, err error) {
-			// Each run writes its log anew, because only recent batches are sent with sendfile.
-			err = s.withNodes(ctx, s.oneNode(), func(n *nodes) error {
-				log := &sender{partitions: 1, producers: 1, value: value}
-				defer log.close()
-				if err := log.open(ctx, n.endpoint(), "bench"); err != nil {
-					return err
-				}
-				if err := errors.Join(log.send(ctx, fetchBatches, responseBatches), n.endpoint().settle(ctx)); err != nil {
-					return err
-				}
-				var bytes int64
-				used, err := n.endpoint().cpuDuring(func() (err error) {
-					bytes, err = fetchFor(ctx, n.Addr(0), log.topic, len(raw), duration)
-					return err
-				})
-				got = fetchSample(bytes, used, duration)
+		// Each run writes its log anew, because only recent batches are sent with sendfile.
+		s.onNewNodes(ctx, oncemq, clusterOf(1), func(n *nodes) (sample, error) {
+			log := &sender{partitions: 1, producers: 1, value: value}
+			defer log.close()
+			if err := log.open(ctx, n.endpoint(), "bench"); err != nil {
+				return nil, err
+			}
+			if err := errors.Join(log.send(ctx, fetchBatches, responseBatches), n.endpoint().settle(ctx)); err != nil {
+				return nil, err
+			}
+			var bytes int64
+			used, err := n.endpoint().cpuDuring(func() (err error) {
+				bytes, err = fetchFor(ctx, n.Addr(0), log.topic, len(raw), duration)
 				return err
 			})
-			return got, err
-		}},
+			return fetchSample(bytes, used, duration), err
+		}),
 		contender{bareSendfile, func() (got sample, err error) {
 			err = withScratchFile(s.dir, func(file *os.File) error {
 				got, err = fetchFromFile(ctx, file, raw, duration)
@@ -65,34 +61,59 @@ func fetchSample(bytes int64, cpu, duration time.Duration) sample {
 
 // fetchFor reads the log over and over, and returns the bytes of the batches that it got.
 func fetchFor(ctx context.Context, addr string, topic rawclient.Topic, batchBytes int, duration time.Duration) (bytes int64, err error) {
-	conn, err := net.Dial("tcp", addr)
+	want := responseBatches * batchBytes
+	f, err := newFetcher(addr, topic, want+batchBytes, duration)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = conn.Close() }()
-	c := rawclient.New(conn, rawclient.Options{Timeout: waitTimeout})
-	if err := conn.SetReadDeadline(time.Now().Add(duration + waitTimeout)); err != nil {
-		return 0, err
-	}
-	want := responseBatches * batchBytes
-	buf := make([]byte, want+batchBytes)
+	defer f.Close()
+
 	for from, started := 0, time.Now(); time.Since(started) < duration; from = (from + responseBatches) % fetchBatches {
-		req := rawclient.FetchRequest(rawclient.FetchVersion, topic, 0, batch.Offset(from), 0)
-		req.MaxBytes = int32(want)
-		frame, _ := c.Frame(req)
-		if err := errors.Join(ctx.Err(), c.SendRaw(frame)); err != nil {
+		if err := errors.Join(ctx.Err(), f.fetch(from, readUncommitted, want, want)); err != nil {
 			return 0, err
-		}
-		size, err := readFrame(conn, buf)
-		if err != nil {
-			return 0, fmt.Errorf("read fetch response: %w", err)
-		}
-		if size < want {
-			return 0, fmt.Errorf("fetch response has %d bytes, want at least %d", size, want)
 		}
 		bytes += int64(want)
 	}
 	return bytes, nil
+}
+
+// fetcher reads a topic's first partition, and discards the responses.
+type fetcher struct {
+	net.Conn
+	client *rawclient.Client
+	topic  rawclient.Topic
+	buf    []byte
+}
+
+// newFetcher connects to the leader, for a run of the given duration. The caller must close the fetcher.
+func newFetcher(addr string, topic rawclient.Topic, responseBytesMax int, duration time.Duration) (*fetcher, error) {
+	conn, err := net.Dial("tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	if err := conn.SetReadDeadline(time.Now().Add(duration + waitTimeout)); err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	return &fetcher{conn, rawclient.New(conn, rawclient.Options{Timeout: waitTimeout}), topic, make([]byte, responseBytesMax)}, nil
+}
+
+// fetch asks for maxBytes, and fails if the response has fewer than minBytes.
+func (f *fetcher) fetch(offset int, isolation int8, minBytes, maxBytes int) error {
+	req := rawclient.FetchRequest(rawclient.FetchVersion, f.topic, 0, batch.Offset(offset), 0)
+	req.IsolationLevel, req.MaxBytes = isolation, int32(maxBytes)
+	frame, _ := f.client.Frame(req)
+	if err := f.client.SendRaw(frame); err != nil {
+		return err
+	}
+
+	size, err := readFrame(f, f.buf)
+	if err != nil {
+		return fmt.Errorf("read fetch response: %w", err)
+	}
+	if size < minBytes {
+		return fmt.Errorf("fetch response has %d bytes, want at least %d", size, minBytes)
+	}
+	return nil
 }
 
 // readFrame reads a frame into buf, without its length field, and returns its size.

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // flushEachAppend is the topic config with which Kafka fsyncs before it acknowledges.
@@ -43,7 +42,7 @@ func (s *session) startPair(ctx context.Context, count int, warmUp func(*pair, c
 	if p.kafka, err = s.startKafka(ctx, p.kafkaDir, count, "log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100"); err != nil {
 		return nil, err
 	}
-	if p.oncemq, err = s.startNodes(ctx, brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: count}); err != nil {
+	if p.oncemq, err = s.startNodes(ctx, clusterOf(count)); err != nil {
 		return nil, err
 	}
 	fmt.Fprintln(s.out, "  warming up Apache Kafka")
@@ -70,6 +69,16 @@ func (s *session) startKafka(ctx context.Context, dir string, count int, set ...
 		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil
+}
+
+// withKafkaNodes calls f with new nodes of Kafka, and then removes their directory.
+func (s *session) withKafkaNodes(ctx context.Context, count int, set []string, f func(endpoint) error) error {
+	dir := filepath.Join(s.dir, "kafka")
+	c, err := s.startKafka(ctx, dir, count, set...)
+	if err == nil {
+		err = errors.Join(f(endpointOf(c)), c.Close())
+	}
+	return errors.Join(err, os.RemoveAll(dir))
 }
 
 // warmUpOne runs each kind of load on Kafka, for total in all, and one on OnceMQ, which prepares
@@ -137,6 +146,7 @@ type pairTopic struct {
 	pair *pair
 	endpoint
 	configs map[string]string
+	id      [16]byte
 	name    string // "" while the topic does not exist
 	warming bool   // it is only for a warm-up
 }
@@ -156,9 +166,11 @@ func (t *pairTopic) create(ctx context.Context, partitions int) error {
 	}
 	t.pair.topics++
 	t.name = fmt.Sprint("bench-", t.pair.topics)
-	if _, err := t.createTopic(ctx, t.name, partitions, t.configs); err != nil {
+	topic, err := t.createTopic(ctx, t.name, partitions, t.configs)
+	if err != nil {
 		return err
 	}
+	t.id = topic.ID
 	return t.settle(ctx)
 }
 

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"io/fs"
 	"net/http"
 	"os"
@@ -17,6 +16,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 const (
@@ -25,8 +25,6 @@ const (
 	keysMax = 10_000_000_000
 	// The key runs are at rest after restInterval without a change.
 	restInterval = 500 * time.Millisecond
-	// beforeKeys is a commit from just before idempotency keys.
-	beforeKeys = "87c3cd0a"
 
 	afterFilling, withoutKeys             = "after filling", "OnceMQ, without keys"
 	firstAckTime, peakResident, diskReads = "first acknowledgment, ms", "peak memory, MiB", "disk reads, % of new keys"
@@ -41,8 +39,8 @@ type keysSuite struct {
 // keysRows measures idempotency keys. The targets are for the defaults, which need 25 GiB of disk.
 func keysRows(flags *flag.FlagSet) []row {
 	b := new(keysSuite)
-	intFlag(flags, &b.keys, "keys", 100_000_000, 1, keysMax/2, "keys to fill the partition with")
-	intFlag(flags, &b.batchBytes, "batch-bytes", 64<<10, 2*recordBytes, mib, "size limit of the Kafka client's batches")
+	runner.Between(flags, &b.keys, "keys", 100_000_000, 1, keysMax/2, "keys to fill the partition with")
+	runner.Between(flags, &b.batchBytes, "batch-bytes", 64<<10, 2*recordBytes, mib, "size limit of the Kafka client's batches")
 	flags.StringVar(&b.nats, "nats", "", "nats-server binary to compare with, or none, which fails --check (default: build "+natsModule+")")
 	flags.StringVar(&b.profiles, "profiles", "", "directory for the broker's CPU and heap profiles of an extra round with keys")
 	const memoryMax = 300
@@ -61,10 +59,7 @@ func keysRows(flags *flag.FlagSet) []row {
 	for _, nats := range natsVariants {
 		targets = append(targets, atLeast("throughput", ratio(recordRate, nats.name), 1, "× "+nats.name))
 	}
-	return []row{
-		{name: "held", title: "one partition that is filled with keys", measure: b.held, targets: targets},
-		othersRow("keys", beforeKeys),
-	}
+	return []row{{name: "held", title: "one partition that is filled with keys", measure: b.held, targets: targets}}
 }
 
 // keyedNode is a single broker with two topics of one partition each.
@@ -80,7 +75,7 @@ func (b *keysSuite) held(s *session, ctx context.Context, v values) (err error) 
 			return err
 		}
 	}
-	cfg := s.oneNode()
+	cfg := clusterOf(1)
 	if b.profiles != "" {
 		cfg.Args = []string{"--pprof"}
 	}
@@ -183,52 +178,26 @@ func (n *keyedNode) runs() (r runFiles, err error) {
 }
 
 // atRest waits until flushes and merges have ended.
-func (n *keyedNode) atRest(ctx context.Context) (last runFiles, err error) {
-	since := time.Now()
-	err = await(ctx, "the key runs to be at rest", pollInterval, func() (bool, error) {
+func (n *keyedNode) atRest(ctx context.Context) (runFiles, error) {
+	return awaitRest(ctx, "the key runs to be at rest", pollInterval, restInterval, func() (runFiles, bool, error) {
 		r, err := n.runs()
-		if r != last || r.writing > 0 {
-			last, since = r, time.Now()
-		}
-		return time.Since(since) > restInterval, err
+		return r, r.writing > 0, err
 	})
-	return last, err
 }
 
 // lookups counts the new keys that the process has looked up, and those that needed a disk read.
 type lookups struct{ keys, read float64 }
 
 func (n *keyedNode) lookups(ctx context.Context) (l lookups, err error) {
-	m, err := n.Node(0).Metrics(ctx)
-	if err != nil {
-		return l, err
-	}
-	var found [2]bool
-	l.keys, found[0] = m.Sum("oncemq_dedup_new_keys_total")
-	l.read, found[1] = m.Sum("oncemq_dedup_new_key_disk_reads_total")
-	if !found[0] || !found[1] {
-		return l, errors.New("the broker has no metrics of key lookups")
-	}
-	return l, nil
+	err = n.metrics(ctx, map[string]*float64{"dedup_new_keys_total": &l.keys, "dedup_new_key_disk_reads_total": &l.read})
+	return l, err
 }
 
 // saveProfile writes one of a node's pprof profiles to a file.
 func (n *nodes) saveProfile(ctx context.Context, node int, name, path string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.Node(node).Config().HTTP+"/debug/pprof/"+name, nil)
+	body, err := request(ctx, http.MethodGet, "http://"+n.Config(node).HTTP+"/debug/pprof/"+name)
 	if err != nil {
 		return err
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil {
-		return err
-	}
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("get profile %s: %s", name, resp.Status)
 	}
 	return os.WriteFile(path, body, 0o600)
 }

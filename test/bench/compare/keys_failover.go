@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -46,13 +45,8 @@ func (b *scopeSuite) failoverRow() row {
 				return sample{fault.measure: millis(took)}, err
 			}}
 			for _, subject := range subjects {
-				contenders = append(contenders, contender{subject, func() (got sample, err error) {
-					err = s.withNodes(ctx, l.nodes(s), func(n *nodes) (err error) {
-						got, err = b.run(ctx, s, n, r.name, subject, l)
-						return err
-					})
-					return got, err
-				}})
+				run := func(n *nodes) (sample, error) { return b.run(ctx, s, n, r.name, subject, l) }
+				contenders = append(contenders, s.onNewNodes(ctx, subject, l.nodes(), run))
 			}
 		}
 		return s.alternate(ctx, v, contenders...)
@@ -66,11 +60,11 @@ func (r *scopeRun) failover(ctx context.Context, fail func(*brokerproc.Broker) e
 	if _, err := r.atRate(ctx, 1000, r.duration/10); err != nil {
 		return 0, err
 	}
-	partitions, err := r.cluster.describe(ctx, 0)
+	partitions, err := r.cluster.describe(0)
 	if err != nil {
 		return 0, err
 	}
-	other := slices.IndexFunc(partitions, func(p kmsg.MetadataResponseTopicPartition) bool {
+	other := slices.IndexFunc(partitions, func(p partitionInfo) bool {
 		return p.Leader > 0 && p.Leader != partitions[0].Leader
 	})
 	victim := int(partitions[max(other, 0)].Leader - 1)
@@ -97,8 +91,8 @@ func (r *scopeRun) failover(ctx context.Context, fail func(*brokerproc.Broker) e
 // add its own backoff, and its timeout for a frozen leader.
 func (r *scopeRun) storeNewKey(ctx context.Context, down int) error {
 	record := tinyBatch(0, 1, 1)
-	return r.cluster.withConn(ctx, (down+1)%replicas, func(first *rawclient.Client) error {
-		return r.cluster.withConn(ctx, (down+2)%replicas, func(second *rawclient.Client) error {
+	return r.cluster.at((down + 1) % replicas).ask(func(first *rawclient.Client) error {
+		return r.cluster.at((down + 2) % replicas).ask(func(second *rawclient.Client) error {
 			return await(ctx, "a new key to be stored", failoverPoll, func() (bool, error) {
 				for _, conn := range []*rawclient.Client{first, second} {
 					result, err := conn.Produce(rawclient.ProduceVersion, r.topic, 0, record)
@@ -122,11 +116,11 @@ func (r *scopeRun) awaitElections(ctx context.Context, down int) (time.Time, err
 	err := await(ctx, "the elections", failoverPoll, func() (bool, error) {
 		led, asked := 0, time.Now()
 		for _, node := range []int{(down + 1) % replicas, (down + 2) % replicas} {
-			partitions, err := r.cluster.describe(ctx, node)
+			partitions, err := r.cluster.describe(node)
 			if err != nil {
 				return false, err
 			}
-			led += len(slices.DeleteFunc(partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return int(p.Leader) != node+1 }))
+			led += len(slices.DeleteFunc(partitions, func(p partitionInfo) bool { return int(p.Leader) != node+1 }))
 		}
 		if led < r.cluster.partitions {
 			incomplete = asked

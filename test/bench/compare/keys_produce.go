@@ -109,8 +109,7 @@ func (k keyedServer) measure(ctx context.Context, n *keyedNode, duration time.Du
 
 // produce measures all servers in turn, so that they share the machine's changes of speed.
 func (b *keysSuite) produce(s *session, ctx context.Context, v values, n *keyedNode) error {
-	client, err := kgo.NewClient(kgo.SeedBrokers(n.Addrs()...), kgo.ProducerBatchCompression(kgo.NoCompression()),
-		kgo.ProducerBatchMaxBytes(int32(b.batchBytes)), kgo.RecordDeliveryTimeout(awaitTimeout))
+	client, err := n.endpoint().newClient(kgo.ProducerBatchMaxBytes(int32(b.batchBytes)), kgo.RecordDeliveryTimeout(awaitTimeout))
 	if err != nil {
 		return err
 	}

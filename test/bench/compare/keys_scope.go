@@ -20,12 +20,9 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/bench"
-	"github.com/oncemq/oncemq/internal/tools/bench/finetimer"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
-
-// beforeTopicScope is a commit from just before dedup.scope.
-const beforeTopicScope = "e31fe24a"
 
 // The subjects of the section scopes.
 const (
@@ -43,9 +40,11 @@ var scopeSubjects = []string{noKeys, partitionScope, oneLeader, topicScope, spre
 // The measures that only the section scopes has.
 const roundTrips, ofPartitionScope = "round trips", "× partition scope"
 
-// scopeConfigs returns the topic configs of a subject.
+// scopeConfigs returns the topic configs of a subject. It names the scope, whose default depends on
+// the cluster version.
 func scopeConfigs(subject string) map[string]string {
 	configs := settings.RecommendedKeys()
+	configs[settings.KeyScopeSetting] = settings.TopicScope
 	switch subject {
 	case noKeys:
 		return nil
@@ -70,12 +69,12 @@ type scopeSuite struct {
 // publishedScopes is what the pages show, and the default of the suite.
 var publishedScopes = scopeSuite{subjects: scopeSubjects, batchBytes: 64 << 10}
 
-// scopeRows returns the rows of the pages with flags that vary them, and one more.
+// scopeRows returns the rows of the pages with flags that vary them.
 func scopeRows(flags *flag.FlagSet) []row {
 	b := publishedScopes
-	intFlag(flags, &b.batchBytes, "batch-bytes", b.batchBytes, 2*recordBytes, mib, "size limit of the client's batches")
+	runner.Between(flags, &b.batchBytes, "batch-bytes", b.batchBytes, 2*recordBytes, mib, "size limit of the client's batches")
 	flags.StringVar(&b.profiles, "profiles", "", "directory for CPU profiles of one node, which slow it down a little")
-	return append(b.rows(), othersRow("keys", beforeTopicScope))
+	return b.rows()
 }
 
 // rows compares topics with and without idempotency keys on three nodes. Each run has a new
@@ -114,13 +113,13 @@ type scopeRun struct {
 	topic    rawclient.Topic
 	client   *kgo.Client
 	duration time.Duration
-	sent     uint64 // records of atRate, which numbers their keys
+	payer    *payer
 	name     string // of the profile
 }
 
 // nodes returns the configuration of a cluster for the load.
-func (l scopeLoad) nodes(s *session) brokerproc.ClusterConfig {
-	return brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: replicas, Links: l.links, Args: []string{"--pprof"}}
+func (l scopeLoad) nodes() brokerproc.ClusterConfig {
+	return brokerproc.ClusterConfig{Nodes: replicas, Links: l.links, Args: []string{"--pprof"}}
 }
 
 // run creates a subject's topic, and sends the load to it.
@@ -130,8 +129,8 @@ func (b *scopeSuite) run(ctx context.Context, s *session, n *nodes, row, subject
 	if err != nil {
 		return nil, err
 	}
-	client, err := kgo.NewClient(kgo.SeedBrokers(n.Addrs()...), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()),
-		kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(int32(b.batchBytes)),
+	client, err := n.endpoint().newClient(kgo.DefaultProduceTopic(topicName), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()),
+		kgo.ProducerLinger(0), kgo.ProducerBatchMaxBytes(int32(b.batchBytes)),
 		kgo.MetadataMinAge(pollInterval), kgo.RecordDeliveryTimeout(waitTimeout))
 	if err != nil {
 		return nil, err
@@ -139,7 +138,7 @@ func (b *scopeSuite) run(ctx context.Context, s *session, n *nodes, row, subject
 	defer client.Close()
 
 	return l.send(&scopeRun{
-		scopeSuite: b, cluster: replicated{nodes: n, partitions: l.partitions}, topic: topic, client: client,
+		scopeSuite: b, cluster: replicated{nodes: n, partitions: l.partitions}, topic: topic, client: client, payer: &payer{client: client, value: newPayload()},
 		duration: s.cfg.duration, name: row + " " + subject,
 	}, ctx)
 }
@@ -147,12 +146,12 @@ func (b *scopeSuite) run(ctx context.Context, s *session, n *nodes, row, subject
 // compare returns a row that measures a load on all subjects, and relates each to partition scope.
 func (b *scopeSuite) compare(name, title string, l scopeLoad, targets ...target) row {
 	measure := func(s *session, ctx context.Context, v values) error {
-		err := s.withNodes(ctx, l.nodes(s), func(n *nodes) error {
+		err := s.withNodes(ctx, l.nodes(), func(n *nodes) error {
 			var contenders []contender
 			for _, subject := range b.subjects {
 				contenders = append(contenders, contender{subject, func() (sample, error) {
 					got, err := b.run(ctx, s, n, name, subject, l)
-					return got, errors.Join(err, n.endpoint().deleteTopic(topicName), n.endpoint().settle(ctx))
+					return got, errors.Join(err, n.endpoint().removeTopic(ctx, topicName))
 				}})
 			}
 			return s.alternate(ctx, v, contenders...)
@@ -250,30 +249,11 @@ func (r *scopeRun) measureAtRate(ctx context.Context, rate int, delay time.Durat
 // atRate sends new keys at a fixed rate, and at least one to each partition. It returns their
 // latencies in milliseconds, which count from the time at which each record was due.
 func (r *scopeRun) atRate(ctx context.Context, rate int, duration time.Duration) ([]float64, error) {
-	// Go's timers are up to 1 ms late, which would bring all ratios closer to 1.
-	timer, err := finetimer.New(ctx)
-	if err != nil {
+	count := max(int(duration*time.Duration(rate)/time.Second), r.cluster.partitions)
+	r.payer.acknowledged = make([]timing, 0, count)
+	err := r.payer.sendAtRate(ctx, rate, func(time.Time) bool { count--; return count >= 0 })
+	if err := cmp.Or(err, r.payer.flush(ctx)); err != nil {
 		return nil, err
 	}
-	defer timer.Close()
-
-	interval, payload := time.Second/time.Duration(rate), newPayload()
-	latencies := make([]float64, max(int(duration/interval), r.cluster.partitions))
-	var failed error // promises run one at a time, and before Flush returns
-	start := time.Now()
-	for i := range latencies {
-		due := start.Add(time.Duration(i) * interval)
-		if err := timer.SleepUntil(due); err != nil {
-			return nil, err
-		}
-		r.sent++
-		record := &kgo.Record{Topic: topicName, Value: payload, Headers: []kgo.RecordHeader{{Key: keyHeader, Value: appendKey(nil, r.sent)}}}
-		r.client.Produce(ctx, record, func(_ *kgo.Record, err error) {
-			latencies[i], failed = millis(time.Since(due)), cmp.Or(failed, err)
-		})
-	}
-	if err := r.client.Flush(ctx); err != nil {
-		return nil, err
-	}
-	return latencies, failed
+	return latenciesIn(r.payer.acknowledged, time.Time{}, time.Now()), nil
 }

@@ -32,10 +32,10 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
@@ -47,6 +47,7 @@ type config struct {
 	rounds           int
 	duration, warmup time.Duration
 	binary, baseline string
+	baselineCommit   string
 	faultBinary      string // if empty, built on first use
 	dir, docs        string
 	maintenance      maintenanceFlags
@@ -94,39 +95,24 @@ func parseFlags(args []string) (cfg config, err error) {
 		cfg.maintenance.define(flags, cfg.publish)
 	}
 	only := flags.String("only", "", "rows to measure, NAME for all NAME-*, or none to only generate the pages (default: all): "+rowNames(all))
-	intFlag(flags, &cfg.rounds, "rounds", suite.rounds, 1, 100, "runs of each subject per row")
-	flags.DurationVar(&cfg.duration, "duration", suite.duration, "measured time of each run, at least 100ms; without a suite at most 30s")
-	flags.DurationVar(&cfg.warmup, "warmup", time.Minute, "load on Apache Kafka before its first run; the rows three-* get five times as much; 1s to 5m")
+	runner.Between(flags, &cfg.rounds, "rounds", suite.rounds, 1, 100, "runs of each subject per row")
+	runner.AtLeast(flags, &cfg.duration, "duration", suite.duration, 100*time.Millisecond, "measured time of each run, without a suite at most 30s")
+	runner.Between(flags, &cfg.warmup, "warmup", time.Minute, time.Second, 5*time.Minute, "load on Apache Kafka before its first run; the rows three-* get five times as much")
 	flags.BoolVar(&cfg.check, "check", false, "fail unless all targets of the measured rows hold")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
 	flags.StringVar(&cfg.faultBinary, "fault-binary", "", "replaces --binary in runs with disk faults (default: build ./internal/testutil/brokerproc/faultbroker)")
-	flags.StringVar(&cfg.baseline, "baseline", "", "binary that a suite compares with (default: build the commit before its feature); release also needs faultbroker beside it")
+	flags.StringVar(&cfg.baseline, "baseline", "", "binary of the release to compare with, and faultbroker beside it (default: build --baseline-commit)")
+	flags.StringVar(&cfg.baselineCommit, "baseline-commit", brokerproc.FifthRelease, "commit that stands for the release")
 	flags.StringVar(&cfg.dir, "dir", "", "parent of the working directory, on the disk to measure (default: the temporary directory)")
 	flags.StringVar(&cfg.docs, "docs", "docs", "directory of benchmarks.json, evidence.md and design/benchmarks.md")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
-	switch {
-	case cfg.duration < 100*time.Millisecond || cfg.publish && cfg.duration > 30*time.Second:
-		return cfg, fmt.Errorf("--duration %v must be at least 100ms, and without a suite at most 30s", cfg.duration)
-	case cfg.warmup < time.Second || cfg.warmup > 5*time.Minute:
-		return cfg, fmt.Errorf("--warmup %v is outside 1s to 5m", cfg.warmup)
+	if cfg.publish && cfg.duration > 30*time.Second {
+		return cfg, fmt.Errorf("--duration %v must be at most 30s without a suite", cfg.duration)
 	}
 	cfg.rows, err = selectRows(all, *only)
 	return cfg, err
-}
-
-// intFlag defines a flag that accepts the numbers from least to most.
-func intFlag(flags *flag.FlagSet, value *int, name string, initial, least, most int, usage string) {
-	*value = initial
-	flags.Func(name, fmt.Sprintf("%s, %d to %d (default %d)", usage, least, most, initial), func(text string) error {
-		n, err := strconv.Atoi(text)
-		if err != nil || n < least || n > most {
-			return fmt.Errorf("must be %d to %d", least, most)
-		}
-		*value = n
-		return nil
-	})
 }
 
 func rowNames(all []row) string {

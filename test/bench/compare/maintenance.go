@@ -10,14 +10,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 // This file has the rows that measure the latency of payments while a cluster does other work.
 
 const (
-	// latestRelease is the subject that runs brokerproc.FourthRelease.
-	latestRelease = "0.4.0"
+	// latestRelease is the subject that runs the baseline.
+	latestRelease = "the release"
 
 	maintenancePrefix  = "maintenance-"
 	defaultPaymentRate = 500
@@ -45,8 +45,8 @@ type maintenanceFlags struct {
 
 // define adds the flags. A published run has only those that the pages can describe.
 func (f *maintenanceFlags) define(flags *flag.FlagSet, publish bool) {
-	intFlag(flags, &f.rate, "payment-rate", defaultPaymentRate, 1, 100_000, "maintenance: payments per second; each rate has its own saved results")
-	intFlag(flags, &f.topicMiB, "size", defaultTopicMiB, 4, 2047, "maintenance: MiB of the topic that the work is on")
+	runner.Between(flags, &f.rate, "payment-rate", defaultPaymentRate, 1, 100_000, "maintenance: payments per second; each rate has its own saved results")
+	runner.Between(flags, &f.topicMiB, "size", defaultTopicMiB, 4, 2047, "maintenance: MiB of the topic that the work is on")
 
 	f.subjects = []string{oncemq, latestRelease, kafka}
 	names := "oncemq,release,kafka"
@@ -167,7 +167,7 @@ func (s *session) paymentCluster(ctx context.Context, subject string) (_ *paymen
 
 	c := &paymentCluster{session: s, binary: s.cfg.binary, topicBytes: int64(s.cfg.maintenance.topicMiB) * mib}
 	if subject == latestRelease {
-		if err := s.buildBaseline(ctx, brokerproc.FourthRelease); err != nil {
+		if err := s.buildBaseline(ctx); err != nil {
 			return nil, err
 		}
 		c.binary = s.cfg.baseline

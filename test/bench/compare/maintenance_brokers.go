@@ -5,7 +5,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -60,11 +59,7 @@ func (o oncemqSet) stopNode(ctx context.Context, node int) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 
-	code, err := o.Node(node).Terminate(ctx)
-	if err == nil && code != 0 {
-		err = fmt.Errorf("node %d: exit code %d after SIGTERM:\n%s", node+1, code, o.Node(node).Output())
-	}
-	return err
+	return o.Node(node).Stop(ctx)
 }
 
 func (o oncemqSet) startNode(ctx context.Context, node int) error {

@@ -146,12 +146,7 @@ func (c *paymentCluster) takeTurn(ctx context.Context, w work) (sample, error) {
 
 // ask calls f with a connection to a node.
 func (c *paymentCluster) ask(node int, f func(*rawclient.Client) error) error {
-	conn, err := endpoint{addrs: c.brokers.endpoint().addrs[node:]}.dial()
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	return f(conn)
+	return c.brokers.endpoint().node(node).ask(f)
 }
 
 // createTopic creates a topic that the first node leads, so that all subjects have the same
@@ -182,15 +177,15 @@ func (c *paymentCluster) createTopic(ctx context.Context, name string, partition
 }
 
 // A partitionCheck reports whether a partition is in the state that its caller waits for.
-type partitionCheck func(topic string, p kmsg.MetadataResponseTopicPartition) bool
+type partitionCheck func(topic string, p partitionInfo) bool
 
-func allInSync(_ string, p kmsg.MetadataResponseTopicPartition) bool {
+func allInSync(_ string, p partitionInfo) bool {
 	return p.Leader >= 0 && len(p.ISR) == replicas
 }
 
 // leadsOrElects is allInSync with the first node as the leader. It asks for an election if that is
 // all that is missing.
-func (c *paymentCluster) leadsOrElects(topic string, p kmsg.MetadataResponseTopicPartition) bool {
+func (c *paymentCluster) leadsOrElects(topic string, p partitionInfo) bool {
 	if allInSync(topic, p) && p.Leader != 1 {
 		_ = c.ask(0, func(conn *rawclient.Client) error { // the next check repeats a failed election
 			return conn.ElectPreferredLeader(rawclient.Topic{Name: topic}, p.Partition)
@@ -201,21 +196,9 @@ func (c *paymentCluster) leadsOrElects(topic string, p kmsg.MetadataResponseTopi
 
 // awaitPartitions waits until all partitions of a topic pass a check in the first node's metadata.
 func (c *paymentCluster) awaitPartitions(ctx context.Context, topic, what string, check partitionCheck) error {
-	return c.ask(0, func(conn *rawclient.Client) error {
-		return await(ctx, what+" "+topic, scrapeInterval, func() (bool, error) {
-			resp, err := conn.Metadata(topic)
-			if err != nil || len(resp.Topics) != 1 {
-				return false, err
-			}
-
-			passed := 0
-			for _, p := range resp.Topics[0].Partitions {
-				if check(topic, p) {
-					passed++
-				}
-			}
-			return passed > 0 && passed == len(resp.Topics[0].Partitions), nil
-		})
+	return c.brokers.endpoint().awaitPartitions(ctx, what, topic, func(partitions []partitionInfo) bool {
+		// Each partition is checked, because a check may ask for an election.
+		return len(slices.DeleteFunc(partitions, func(p partitionInfo) bool { return check(topic, p) })) == 0
 	})
 }
 
@@ -402,8 +385,8 @@ func fillTopic(ctx context.Context, e endpoint, topic string, bytes int64) error
 	ctx, cancel := context.WithTimeout(ctx, awaitTimeout)
 	defer cancel()
 
-	client, err := kgo.NewClient(kgo.SeedBrokers(e.addrs[0]), kgo.DefaultProduceTopic(topic), kgo.MetadataMinAge(pollInterval),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(bulkBatchBytes))
+	client, err := e.node(0).newClient(kgo.DefaultProduceTopic(topic), kgo.MetadataMinAge(pollInterval),
+		kgo.ProducerBatchMaxBytes(bulkBatchBytes))
 	if err != nil {
 		return err
 	}
@@ -411,15 +394,7 @@ func fillTopic(ctx context.Context, e endpoint, topic string, bytes int64) error
 
 	records, value := uint64(bytes/recordBytes), newPayload()[keyBytes:]
 	rng := rand.New(rand.NewPCG(3, 4))
-	var first kgo.FirstErrPromise
-	for i := uint64(0); i < records && ctx.Err() == nil; i++ {
-		key := binary.BigEndian.AppendUint64(nil, rng.Uint64N(records*5/3))
-		client.Produce(ctx, &kgo.Record{Key: key, Value: value}, first.Promise())
-	}
-
-	// first.Err would wait for the batches in flight, which stopped nodes never acknowledge.
-	if err := cmp.Or(client.Flush(ctx), ctx.Err()); err != nil {
-		return err
-	}
-	return first.Err()
+	return produceAll(ctx, client, int(records), func(int) *kgo.Record {
+		return &kgo.Record{Key: binary.BigEndian.AppendUint64(nil, rng.Uint64N(records*5/3)), Value: value}
+	})
 }

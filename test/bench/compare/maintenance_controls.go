@@ -61,7 +61,7 @@ func (c *paymentCluster) prepareCopies(ctx context.Context) error {
 	if err := errors.Join(os.RemoveAll(c.copiesDir()), os.Mkdir(c.copiesDir(), 0o700)); err != nil {
 		return err
 	}
-	return runDD(ctx, "if=/dev/urandom", "of="+c.originalFile(), "bs=1M", "iflag=fullblock", "conv=notrunc", fmt.Sprint("count=", c.topicBytes/mib))
+	return runCommand(ctx, "dd", "if=/dev/urandom", "of="+c.originalFile(), "bs=1M", "iflag=fullblock", "conv=notrunc", fmt.Sprint("count=", c.topicBytes/mib))
 }
 
 // writeCopies writes as much as the replicas of the topic would, with hardly any CPU time or memory.
@@ -70,15 +70,8 @@ func (c *paymentCluster) writeCopies(ctx context.Context, kibPerSync int) error 
 	for node := range replicas {
 		name := filepath.Join(c.copiesDir(), fmt.Sprint(node))
 		writers.Go(func() error {
-			return runDD(ctx, "if="+c.originalFile(), "of="+name, fmt.Sprintf("bs=%dK", kibPerSync), "oflag=direct,dsync")
+			return runCommand(ctx, "dd", "if="+c.originalFile(), "of="+name, fmt.Sprintf("bs=%dK", kibPerSync), "oflag=direct,dsync")
 		})
 	}
 	return writers.Wait()
-}
-
-func runDD(ctx context.Context, args ...string) error {
-	if out, err := exec.CommandContext(ctx, "dd", args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("dd: %w\n%s", err, out)
-	}
-	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -138,9 +139,9 @@ func (c *paymentCluster) printTimeline(win window, payments, syncs []timing) {
 func (c *paymentCluster) whilePaying(ctx context.Context, rate int, f func() error) ([]timing, error) {
 	// With the client's default backoffs, a change of leader would mostly measure those. Without
 	// AlwaysRetryEOF, it fails a payment if a node stops before its first response on a connection.
-	client, err := kgo.NewClient(kgo.SeedBrokers(c.brokers.endpoint().addrs...), kgo.DefaultProduceTopic(paymentTopic),
-		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()),
-		kgo.MaxBufferedRecords(1<<20), kgo.MetadataMinAge(pollInterval), kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }),
+	client, err := c.brokers.endpoint().newClient(kgo.DefaultProduceTopic(paymentTopic),
+		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerLinger(0), kgo.MaxBufferedRecords(1<<20),
+		kgo.MetadataMinAge(pollInterval), kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }),
 		kgo.AlwaysRetryEOF())
 	if err != nil {
 		return nil, err
@@ -155,11 +156,12 @@ func (c *paymentCluster) whilePaying(ctx context.Context, rate int, f func() err
 		return nil, err
 	}
 
-	sending, stop := context.WithCancel(ctx)
+	var ended atomic.Pointer[time.Time]
+	isDue := func(due time.Time) bool { return ended.Load() == nil || due.Before(*ended.Load()) }
 	sent := make(chan error, 1)
-	go func() { sent <- p.sendAtRate(ctx, sending, rate) }()
+	go func() { sent <- p.sendAtRate(ctx, rate, isDue) }()
 	err = f()
-	stop()
+	ended.Store(new(time.Now()))
 	if err != nil {
 		client.Close() // the sender may be waiting for a cluster that has failed
 		<-sent
@@ -195,24 +197,20 @@ func (p *payer) send(ctx context.Context, due time.Time) {
 	})
 }
 
-// sendAtRate sends each payment when it is due, until sending ends and none is overdue.
-func (p *payer) sendAtRate(ctx, sending context.Context, rate int) error {
+// sendAtRate sends each payment when it is due, as long as more accepts that time.
+func (p *payer) sendAtRate(ctx context.Context, rate int, more func(due time.Time) bool) error {
+	// Go's timers are up to 1 ms late, which would bring all ratios closer to 1.
 	timer, err := finetimer.New(ctx)
 	if err != nil {
 		return err
 	}
 	defer timer.Close()
 
-	var stopped time.Time
-	for due := time.Now(); stopped.IsZero() || due.Before(stopped); due = due.Add(time.Second / time.Duration(rate)) {
+	for due := time.Now(); more(due); due = due.Add(time.Second / time.Duration(rate)) {
 		if err := timer.SleepUntil(due); err != nil {
 			return err
 		}
 		p.send(ctx, due)
-
-		if stopped.IsZero() && sending.Err() != nil {
-			stopped = time.Now()
-		}
 	}
 	return nil
 }

@@ -12,8 +12,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -86,7 +84,7 @@ func runCommand(ctx context.Context, binary string, args ...string) error {
 	cmd := exec.CommandContext(ctx, binary, args...)
 	cmd.Stderr = &stderr
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("oncemq %s: %w\n%s", args[0], err, &stderr)
+		return fmt.Errorf("%s %s: %w\n%s", filepath.Base(binary), args[0], err, &stderr)
 	}
 	return nil
 }
@@ -127,13 +125,8 @@ func (c *paymentCluster) scrub(ctx context.Context) error {
 	first := -1.0
 	return await(ctx, "the scrubber", 2*scrapeInterval, func() (bool, error) {
 		var total float64
-		for node := range replicas {
-			m, err := c.brokers.(oncemqSet).Node(node).Metrics(ctx)
-			if err != nil {
-				return false, err
-			}
-			bytes, _ := m.Sum("oncemq_scrub_bytes_total")
-			total += bytes
+		if err := c.brokers.(oncemqSet).metrics(ctx, map[string]*float64{"scrub_bytes_total": &total}); err != nil {
+			return false, err
 		}
 
 		if first < 0 {
@@ -235,7 +228,7 @@ func (c *paymentCluster) prepareSource(ctx context.Context) (err error) {
 		return c.source.start(ctx, 0)
 	}
 
-	if c.source, err = c.startNodes(ctx, c.oneNode("log.scrub.rate=0")); err != nil {
+	if c.source, err = c.startNodes(ctx, clusterOf(1, "log.scrub.rate=0")); err != nil {
 		return err
 	}
 	if _, err := c.source.endpoint().createTopic(ctx, mirroredTopic, 1, nil); err != nil {
@@ -258,12 +251,7 @@ func (c *paymentCluster) mirror(ctx context.Context) error {
 		return err
 	}
 
-	err = await(ctx, "the mirror to catch up", scrapeInterval, func() (bool, error) {
-		select {
-		case <-copier.Done():
-			return false, fmt.Errorf("the copier has exited:\n%s", copier.Output())
-		default:
-		}
+	err = awaitWhileRunning(ctx, copier, "the mirror to catch up", scrapeInterval, func() (bool, error) {
 		ends, _ := admin.ListEndOffsets(ctx, mirroredTopic) // it fails until the topic exists
 		return ends[mirroredTopic][0].Offset >= c.topicBytes/recordBytes, nil
 	})
@@ -275,7 +263,7 @@ func (c *paymentCluster) stopLastNode(ctx context.Context) error {
 	if err := c.brokers.stopNode(ctx, lastNode); err != nil {
 		return err
 	}
-	return c.awaitBothTopics(ctx, "node 3 to leave the ISR of", func(_ string, p kmsg.MetadataResponseTopicPartition) bool {
+	return c.awaitBothTopics(ctx, "node 3 to leave the ISR of", func(_ string, p partitionInfo) bool {
 		return !slices.Contains(p.ISR, lastNode+1)
 	})
 }

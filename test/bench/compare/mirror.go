@@ -6,20 +6,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 const (
-	// beforeMirroring is the last commit without mirrors.
-	beforeMirroring = "f4a56ad4"
 	// backlogPerSecond is the number of records in a backlog, for each second of --duration.
 	backlogPerSecond = 64 << 10
 	// warmUpRounds come before the measured ones, so that the JVMs have compiled their code.
@@ -47,12 +42,6 @@ func mirrorRows() []row {
 				atLeast("catch-up", catchUpToProduce, 0.8, "× Produce"),
 				atLeast("catch-up", catchUpToMirrorMaker, 1, "× MirrorMaker 2"),
 				atMost("p99 lag", lagToProduce, 3, "× the p99 of Produce")}},
-		{name: "mirror-others", title: "other topics, against the build before mirrors",
-			// The margin shrinks with the number of clusters, not with their time.
-			measure: func(s *session, ctx context.Context, v values) error {
-				return s.cpuAgainstCommit(ctx, v, beforeMirroring, 4*s.cfg.rounds, s.cfg.duration/2)
-			},
-			targets: []target{atMost("CPU of produce beyond the noise", cpuBeyondNoise(producing), 1, "% more")}},
 	}
 }
 
@@ -65,39 +54,32 @@ type mirrorBench struct {
 }
 
 // mirror measures catch-up, and then the lag at half the rate of catch-up.
-func (s *session) mirror(ctx context.Context, v values) (err error) {
-	dir := filepath.Join(s.dir, "kafka")
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	source, err := s.startKafka(ctx, dir, 1)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, source.Close()) }()
-
-	return s.withNodes(ctx, brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: replicas}, func(n *nodes) (err error) {
-		b := &mirrorBench{session: s, source: endpointOf(source), destination: n.endpoint()}
-		if b.sourceAdmin, err = b.source.newAdmin(); err != nil {
-			return err
-		}
-		defer b.sourceAdmin.Close()
-		if b.destinationAdmin, err = b.destination.newAdmin(); err != nil {
-			return err
-		}
-		defer b.destinationAdmin.Close()
-
-		if _, err := b.source.createTopic(ctx, topicName, largeBatches.partitions, nil); err != nil {
-			return err
-		}
-		if err := b.compareCatchUp(ctx, v); err != nil {
-			return err
-		}
-		return b.compareLag(ctx, v, int(v.median(copier, recordRate)/2))
+func (s *session) mirror(ctx context.Context, v values) error {
+	return s.withKafkaNodes(ctx, 1, nil, func(source endpoint) error {
+		return s.withNodes(ctx, clusterOf(replicas), func(n *nodes) error {
+			b := &mirrorBench{session: s, source: source, destination: n.endpoint()}
+			return b.compare(ctx, v)
+		})
 	})
 }
 
-// newAdmin returns a client that soon sees a new topic.
-func (e endpoint) newAdmin() (*kadm.Client, error) {
-	return kadm.NewOptClient(kgo.SeedBrokers(e.addrs...), kgo.MetadataMinAge(pollInterval))
+func (b *mirrorBench) compare(ctx context.Context, v values) (err error) {
+	if b.sourceAdmin, err = b.source.newAdmin(); err != nil {
+		return err
+	}
+	defer b.sourceAdmin.Close()
+	if b.destinationAdmin, err = b.destination.newAdmin(); err != nil {
+		return err
+	}
+	defer b.destinationAdmin.Close()
+
+	if _, err := b.source.createTopic(ctx, topicName, largeBatches.partitions, nil); err != nil {
+		return err
+	}
+	if err := b.compareCatchUp(ctx, v); err != nil {
+		return err
+	}
+	return b.compareLag(ctx, v, int(v.median(copier, recordRate)/2))
 }
 
 // compareCatchUp gives the source a new backlog in each round, which both copy in turn.
@@ -200,7 +182,7 @@ func (b *mirrorBench) withOrdinaryTopic(ctx context.Context, f func(topic string
 		return nil, err
 	}
 	got, err := f(topic)
-	return got, errors.Join(err, b.destination.deleteTopic(topic), b.destination.settle(ctx))
+	return got, errors.Join(err, b.destination.removeTopic(ctx, topic))
 }
 
 func (b *mirrorBench) catchUpCopier(ctx context.Context, l backlog) (sample, error) {
@@ -215,7 +197,7 @@ func (b *mirrorBench) withCopier(ctx context.Context, f func(*apachekafka.Proces
 		return nil, err
 	}
 	got, err := f(p)
-	return got, errors.Join(err, p.Kill(), b.destination.deleteTopic(topicName), b.destination.settle(ctx))
+	return got, errors.Join(err, p.Kill(), b.destination.removeTopic(ctx, topicName))
 }
 
 func (b *mirrorBench) catchUpMirrorMaker(ctx context.Context, l backlog) (sample, error) {

@@ -17,7 +17,6 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/stats"
 )
 
 // A record's lag is the time from its acknowledgment by the source until a consumer of the mirror
@@ -63,8 +62,7 @@ func (b *mirrorBench) lag(ctx context.Context, l load, warmup time.Duration) (sa
 			return nil, err
 		}
 
-		lags := lagsOf(acks.events, arrivals.events)
-		return sample{p50: millis(stats.Percentile(lags, 50)), p99: millis(stats.Percentile(lags, 99))}, nil
+		return percentiles(lagsOf(acks.events, arrivals.events)), nil
 	})
 }
 
@@ -89,7 +87,7 @@ func (b *mirrorBench) watch(ctx context.Context, end int64, arrivals *timeline) 
 	if err != nil {
 		return err
 	}
-	leader, err := endpoint{addrs: b.destination.addrs[partition.Leader-1:]}.dial()
+	leader, err := b.destination.node(int(partition.Leader) - 1).dial()
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 	"flag"
 
 	"github.com/oncemq/oncemq/internal/outbox"
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 // The subjects of the section outboxes.
@@ -54,9 +54,9 @@ var publishedOutbox = outboxSuite{backlog: 100_000, large: 1_000_000, nodes: 1}
 // outboxRows returns the rows of the pages with flags that vary them.
 func outboxRows(flags *flag.FlagSet) []row {
 	b := publishedOutbox
-	intFlag(flags, &b.backlog, "backlog", b.backlog, 1000, 10_000_000, "rows from which the rates are measured")
-	intFlag(flags, &b.large, "large", b.large, 1000, 100_000_000, "rows with which the poll and the memory are measured")
-	intFlag(flags, &b.nodes, "nodes", b.nodes, 1, 5, "nodes of each broker, except for the latency")
+	runner.Between(flags, &b.backlog, "backlog", b.backlog, 1000, 10_000_000, "rows from which the rates are measured")
+	runner.Between(flags, &b.large, "large", b.large, 1000, 100_000_000, "rows with which the poll and the memory are measured")
+	runner.Between(flags, &b.nodes, "nodes", b.nodes, 1, 5, "nodes of each broker, except for the latency")
 	return b.rows()
 }
 
@@ -84,8 +84,7 @@ func (b *outboxSuite) rows() []row {
 
 // withCluster calls f with a new cluster of OnceMQ.
 func (b *outboxBench) withCluster(ctx context.Context, count int, f func(endpoint) error) error {
-	cfg := brokerproc.ClusterConfig{Binary: b.cfg.binary, Nodes: count}
-	return b.withNodes(ctx, cfg, func(n *nodes) error { return f(n.endpoint()) })
+	return b.withNodes(ctx, clusterOf(count), func(n *nodes) error { return f(n.endpoint()) })
 }
 
 // againstQueries measures what the broker adds to the work of the database.

@@ -60,21 +60,16 @@ type router struct {
 }
 
 // againstDebezium gives the relay on OnceMQ and the router on Kafka the same backlog in turn.
-func (b *outboxBench) againstDebezium(ctx context.Context, v values) (err error) {
-	dir := filepath.Join(b.dir, "kafka")
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	cluster, err := b.startKafka(ctx, dir, b.nodes)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, cluster.Close()) }()
+func (b *outboxBench) againstDebezium(ctx context.Context, v values) error {
+	return b.withKafkaNodes(ctx, b.nodes, nil, func(e endpoint) error { return b.againstRouter(ctx, v, &router{kafka: e, backlog: b.backlog}) })
+}
 
-	r := &router{kafka: endpointOf(cluster), backlog: b.backlog}
+func (b *outboxBench) againstRouter(ctx context.Context, v values, r *router) (err error) {
 	if r.db, err = b.newDatabase(ctx, routerTable); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.db.Close(ctx)) }()
-	if err := b.startWorker(ctx, r, dir); err != nil {
+	if err := b.startWorker(ctx, r); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.worker.Kill()) }()
@@ -90,16 +85,16 @@ func (b *outboxBench) againstDebezium(ctx context.Context, v values) (err error)
 }
 
 // startWorker starts the versions of Connect and Debezium that the conformance tests run.
-func (b *outboxBench) startWorker(ctx context.Context, r *router, dir string) (err error) {
+func (b *outboxBench) startWorker(ctx context.Context, r *router) (err error) {
 	if r.addr, err = brokerproc.FreeAddr(); err != nil {
 		return err
 	}
 
 	host, port, _ := strings.Cut(b.postgres.Addr, ":")
-	worker := filepath.Join(dir, "worker.properties")
-	connector := filepath.Join(dir, "connector.properties")
+	worker := filepath.Join(b.dir, "worker.properties")
+	connector := filepath.Join(b.dir, "connector.properties")
 	err = errors.Join(
-		os.WriteFile(worker, fmt.Appendf(nil, connectProperties, strings.Join(r.kafka.addrs, ","), r.addr, filepath.Join(dir, "offsets")), 0o644),
+		os.WriteFile(worker, fmt.Appendf(nil, connectProperties, strings.Join(r.kafka.addrs, ","), r.addr, filepath.Join(b.dir, "offsets")), 0o644),
 		os.WriteFile(connector, fmt.Appendf(nil, routerProperties, host, port, pgtest.User, r.db.name), 0o644))
 	if err != nil {
 		return err
@@ -180,7 +175,7 @@ func (r *router) stop(ctx context.Context) error {
 func (r *router) awaitStreaming(ctx context.Context, want bool) error {
 	const query = "SELECT EXISTS (SELECT FROM pg_stat_replication WHERE state IN ('catchup', 'streaming'))"
 
-	return awaitWhileRunning(ctx, r.worker, fmt.Sprint("streaming to be ", want), func() (bool, error) {
+	return awaitWhileRunning(ctx, r.worker, fmt.Sprint("streaming to be ", want), pollInterval, func() (bool, error) {
 		var streaming bool
 		err := r.db.QueryRow(ctx, query).Scan(&streaming)
 		return streaming == want, err
@@ -189,18 +184,6 @@ func (r *router) awaitStreaming(ctx context.Context, want bool) error {
 
 // put stops or resumes the connector.
 func (r *router) put(ctx context.Context, action string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPut, "http://"+r.addr+"/connectors/outbox/"+action, http.NoBody)
-	if err != nil {
-		return err
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-
-	if resp.StatusCode >= http.StatusMultipleChoices {
-		return fmt.Errorf("%s the connector: %s", action, resp.Status)
-	}
-	return nil
+	_, err := request(ctx, http.MethodPut, "http://"+r.addr+"/connectors/outbox/"+action)
+	return err
 }

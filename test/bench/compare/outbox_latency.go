@@ -14,7 +14,6 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/outbox"
 	"github.com/oncemq/oncemq/internal/outbox/store"
-	"github.com/oncemq/oncemq/test/internal/stats"
 )
 
 // commitInterval is the mean time between two rows of the latency's load.
@@ -64,7 +63,7 @@ func (db *database) timeRows(ctx context.Context, cluster outbox.Cluster, warmup
 		}
 		latencies = append(latencies, acknowledged.(time.Time).Sub(committed))
 	}
-	return sample{p50: millis(stats.Percentile(latencies, 50)), p99: millis(stats.Percentile(latencies, 99))}, nil
+	return percentiles(latencies), nil
 }
 
 // commitAndRelay commits payments one by one, and returns the times once all are relayed. The

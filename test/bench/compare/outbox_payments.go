@@ -94,25 +94,20 @@ func (c *paymentCheck) add(r *kgo.Record) error {
 
 // verifyPayments reads a topic until all payments have arrived, each once and in order.
 func (e endpoint) verifyPayments(ctx context.Context, topic, header string, count int) error {
-	consumer, err := kgo.NewClient(kgo.SeedBrokers(e.addrs...), kgo.ConsumeTopics(topic))
-	if err != nil {
-		return err
-	}
-	defer consumer.Close()
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 
 	check := newPaymentCheck(header, count)
-	for check.missing > 0 {
-		fetches := consumer.PollFetches(ctx)
-		if err := fetches.Err(); err != nil {
-			return fmt.Errorf("read %s, which lacks %d of %d payments: %w", topic, check.missing, count, err)
-		}
-		for _, r := range fetches.Records() {
+	err := e.consume(ctx, topic, func(fetches kgo.Fetches) (bool, error) {
+		for r := range fetches.RecordsAll() {
 			if err := check.add(r); err != nil {
-				return fmt.Errorf("verify %s: %w", topic, err)
+				return false, err
 			}
 		}
+		return check.missing == 0, nil
+	})
+	if err != nil {
+		return fmt.Errorf("with %d of %d payments missing: %w", check.missing, count, err)
 	}
 	return nil
 }

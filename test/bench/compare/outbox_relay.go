@@ -30,7 +30,7 @@ func (b *outboxBench) withPaymentsTopic(ctx context.Context, e endpoint, count i
 	if err == nil {
 		err = e.verifyPayments(ctx, topicName, "idempotency-key", count)
 	}
-	return got, errors.Join(err, e.deleteTopic(topicName), e.settle(ctx))
+	return got, errors.Join(err, e.removeTopic(ctx, topicName))
 }
 
 // sampleOutbox calls f with a new outbox, which must then have a number of sent rows.
@@ -60,7 +60,7 @@ func (b *outboxBench) drain(ctx context.Context, e endpoint, count int) (sample,
 		defer func() { err = errors.Join(err, p.Kill()) }()
 
 		brokersUsed, err := e.cpuDuring(func() error {
-			return awaitWhileRunning(ctx, p, "the relay", func() (bool, error) { return db.isRelayed(ctx, count) })
+			return awaitWhileRunning(ctx, p, "the relay", pollInterval, func() (bool, error) { return db.isRelayed(ctx, count) })
 		})
 		if err != nil {
 			return nil, err

@@ -22,13 +22,8 @@ const (
 
 // overload measures memory while clients keep eight times queued.max.request.bytes in flight.
 func (s *session) overload(ctx context.Context, v values) error {
-	return s.alternate(ctx, v, contender{oncemq, func() (got sample, err error) {
-		err = s.withNodes(ctx, s.oneNode(fmt.Sprint("queued.max.request.bytes=", queueMiB<<20)), func(n *nodes) error {
-			got, err = flood(ctx, n, s.cfg.duration)
-			return err
-		})
-		return got, err
-	}})
+	cfg := clusterOf(1, fmt.Sprint("queued.max.request.bytes=", queueMiB<<20))
+	return s.alternate(ctx, v, s.onNewNodes(ctx, oncemq, cfg, func(n *nodes) (sample, error) { return flood(ctx, n, s.cfg.duration) }))
 }
 
 func flood(ctx context.Context, n *nodes, duration time.Duration) (sample, error) {

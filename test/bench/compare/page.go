@@ -316,7 +316,7 @@ func hardware(saved results) string {
 
 // runList lists the published rows by how they were measured, since the pages can combine several runs.
 func runList(saved results) string {
-	published := rowsWhere(func(r row) bool { return r.section != notOnPage })
+	published := rows()
 	groups := make(map[string][]string)
 	stolen := make(map[string]int)
 	for _, r := range slices.Concat(published, atOtherRates(saved, published)) {

@@ -239,13 +239,11 @@ func TestMirrorTableDividesMediansWhileTargetsCompareRounds(t *testing.T) {
 			directProduce: {throughput: {100, 120, 160}, p99: {140, 50, 40}},
 			mirrorMaker:   {throughput: {35, 30, 40}},
 		}},
-		"mirror-others": {Values: values{producing: {extraCPU: {1.5}, extraCPUMargin: {0.4}}}},
 	}
 	wantLines(t, mirrorTable(saved),
 		"| catch-up, MiB/s | 80.0 | Produce: 120 (100 to 160) | 0.67 |\n| the same | 80.0 | MirrorMaker 2: 35.0 | 2.3 |\n",
 		"| 190 (100 to 260) | Produce: 50.0 (40.0 to 140) | 3.8 |\n")
 	wantVerdicts(t, saved, "mirror", missed, holds, holds)
-	wantVerdicts(t, saved, "mirror-others", missed)
 }
 
 func TestShareTableComparesKindsOfGroupAndBrokers(t *testing.T) {
@@ -272,11 +270,6 @@ func TestOutboxTableHasAbsoluteFiguresBesideItsRatios(t *testing.T) {
 	} {
 		wantVerdicts(t, saved, name, want)
 	}
-}
-
-func TestRowsAgainstEarlierBuildsAreNotPublished(t *testing.T) {
-	saved := results{"fetch": {}, "mirror-others": {}, "share-others": {}, "share-release": {}}
-	wantLines(t, runList(saved), " --only fetch`")
 }
 
 func TestPaymentCheckRejectsDuplicatesAndDisorder(t *testing.T) {

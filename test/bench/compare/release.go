@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // This file has the suite release, which measures the rows of the pages on this build and on the
@@ -32,8 +33,7 @@ var comparedMeasures = []string{
 }
 
 // releaseRows returns the rows of the pages without Kafka.
-func releaseRows(flags *flag.FlagSet) []row {
-	commit := flags.String("baseline-commit", brokerproc.FourthRelease, "commit to compare with")
+func releaseRows(*flag.FlagSet) []row {
 	scopes := publishedScopes
 	scopes.subjects = []string{noKeys, partitionScope, topicScope, spreadScope}
 
@@ -41,16 +41,24 @@ func releaseRows(flags *flag.FlagSet) []row {
 	for _, r := range slices.Concat(oneNodeRows(), threeNodeRows(), ownRows(), scopes.rows()) {
 		all = append(all, row{
 			name: r.name, title: r.title,
-			measure: func(s *session, ctx context.Context, v values) error { return s.againstRelease(ctx, v, r, *commit) },
+			measure: func(s *session, ctx context.Context, v values) error { return s.againstRelease(ctx, v, r) },
 			targets: []target{atMost("worst measure beyond the noise", r.regression, maxRegression, "× the release")},
 		})
 	}
 	return all
 }
 
+// buildBaseline builds --baseline-commit with faultbroker beside it, unless the session has a baseline.
+func (s *session) buildBaseline(ctx context.Context) (err error) {
+	if s.cfg.baseline == "" {
+		s.cfg.baseline, err = brokerproc.BuildCommit(ctx, s.cfg.baselineCommit, filepath.Join(s.dir, "baseline"), brokerproc.FaultBroker)
+	}
+	return err
+}
+
 // againstRelease runs one round of a row on each build in turn.
-func (s *session) againstRelease(ctx context.Context, v values, r row, commit string) error {
-	if err := s.buildBaseline(ctx, commit, brokerproc.FaultBroker); err != nil {
+func (s *session) againstRelease(ctx context.Context, v values, r row) error {
+	if err := s.buildBaseline(ctx); err != nil {
 		return err
 	}
 	current, release := *s, *s
@@ -130,11 +138,8 @@ func (r row) regression(v values) float64 {
 // alone returns a measurement of the load on count new nodes, without Kafka.
 func (l load) alone(count int) func(*session, context.Context, values) error {
 	return func(s *session, ctx context.Context, v values) error {
-		return s.withNodes(ctx, brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: count}, func(n *nodes) error {
+		return s.withTopic(ctx, clusterOf(count), l.partitions, nil, func(n *nodes, _ rawclient.Topic) error {
 			e := n.endpoint()
-			if _, err := e.createTopic(ctx, topicName, l.partitions, nil); err != nil {
-				return err
-			}
 			if err := e.settle(ctx); err != nil {
 				return err
 			}

@@ -25,7 +25,7 @@ func (s *session) emptyStart(ctx context.Context, v values) error {
 		var times []float64
 		var memory int64
 		for i := range starts {
-			err := s.withNodes(ctx, s.oneNode(), func(n *nodes) (err error) {
+			err := s.withNodes(ctx, clusterOf(1), func(n *nodes) (err error) {
 				if times = append(times, millis(n.startup)); i < starts-1 {
 					return nil
 				}
@@ -46,41 +46,37 @@ func (s *session) emptyStart(ctx context.Context, v values) error {
 // restart measures the time from exec to readiness after kill -9 with a full WAL, and checks that
 // every acknowledged record is there.
 func (s *session) restart(ctx context.Context, v values) error {
-	return s.alternate(ctx, v, contender{oncemq, func() (got sample, err error) {
-		err = s.withNodes(ctx, brokerproc.ClusterConfig{Nodes: 1, DiskFaults: true}, func(n *nodes) error {
-			// Fewer partitions would each get so much that they sync their segments anyway.
-			log := &sender{partitions: 500, producers: 500, value: make([]byte, 4*recordBytes)}
-			defer log.close()
-			if err := log.open(ctx, n.endpoint(), "bench"); err != nil {
-				return err
-			}
-			if err := errors.Join(fillWAL(ctx, n, log), n.Node(0).Kill()); err != nil {
-				return err
-			}
-			size, _, err := directorySize(filepath.Join(n.Config(0).Data, "wal"))
-			if err != nil {
-				return err
-			}
-			if size < walBytes*9/10 {
-				return fmt.Errorf("the WAL took no more writes at %d of %d bytes", size, walBytes)
-			}
-			cfg := n.Config(0)
-			cfg.Binary = s.cfg.binary // without the faults
-			b, err := brokerproc.Start(cfg)
-			if err != nil {
-				return err
-			}
-			starting, cancel := context.WithTimeout(ctx, waitTimeout)
-			defer cancel()
-			took, err := b.AwaitReady(starting)
-			if err == nil {
-				err = checkStored(n.endpoint(), log)
-			}
-			got = sample{readyTime: millis(took), walSize: mebibytes(size)}
-			return errors.Join(err, b.Kill())
-		})
-		return got, err
-	}})
+	return s.alternate(ctx, v, s.onNewNodes(ctx, oncemq, brokerproc.ClusterConfig{Nodes: 1, DiskFaults: true}, func(n *nodes) (sample, error) {
+		// Fewer partitions would each get so much that they sync their segments anyway.
+		log := &sender{partitions: 500, producers: 500, value: make([]byte, 4*recordBytes)}
+		defer log.close()
+		if err := log.open(ctx, n.endpoint(), "bench"); err != nil {
+			return nil, err
+		}
+		if err := errors.Join(fillWAL(ctx, n, log), n.Node(0).Kill()); err != nil {
+			return nil, err
+		}
+		size, _, err := directorySize(filepath.Join(n.Config(0).Data, "wal"))
+		if err != nil {
+			return nil, err
+		}
+		if size < walBytes*9/10 {
+			return nil, fmt.Errorf("the WAL took no more writes at %d of %d bytes", size, walBytes)
+		}
+		cfg := n.Config(0)
+		cfg.Binary = s.cfg.binary // without the faults
+		b, err := brokerproc.Start(cfg)
+		if err != nil {
+			return nil, err
+		}
+		starting, cancel := context.WithTimeout(ctx, waitTimeout)
+		defer cancel()
+		took, err := b.AwaitReady(starting)
+		if err == nil {
+			err = n.endpoint().ask(log.checkStored)
+		}
+		return sample{readyTime: millis(took), walSize: mebibytes(size)}, errors.Join(err, b.Kill())
+	}))
 }
 
 // fillWAL sends batches until the WAL takes no more. Checkpoints would keep it almost empty, so
@@ -124,27 +120,6 @@ func fillWAL(ctx context.Context, n *nodes, log *sender) error {
 		}
 	}
 	return fmt.Errorf("fill the WAL: it still takes writes after %d batches", log.sent)
-}
-
-// checkStored fails unless the partitions have as many records as log has sent.
-func checkStored(e endpoint, log *sender) error {
-	c, err := e.dial()
-	if err != nil {
-		return err
-	}
-	defer func() { _ = c.Close() }()
-	stored := 0
-	for partition := range int32(log.partitions) {
-		_, end, err := c.Offsets(log.topic, partition)
-		if err != nil {
-			return err
-		}
-		stored += int(end)
-	}
-	if stored != log.sent {
-		return fmt.Errorf("after the restart: %d records, want %d", stored, log.sent)
-	}
-	return nil
 }
 
 func directorySize(dir string) (bytes int64, files int, err error) {

@@ -22,7 +22,6 @@ const (
 	oncemq       = "OnceMQ"
 	kafka        = "Kafka"
 	kafkaFlush   = "Kafka, flush.messages=1"
-	baseline     = "baseline"
 	rawDisk      = "raw disk"
 	bareWAL      = "bare WAL"
 	bareSendfile = "bare sendfile"

@@ -40,8 +40,7 @@ func (r row) shows(measure string) bool {
 type section int
 
 const (
-	notOnPage section = iota
-	againstKafka
+	againstKafka section = iota + 1 // the rows of a suite may have none
 	threeNodes
 	delays
 	scopes

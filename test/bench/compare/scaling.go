@@ -56,7 +56,7 @@ func (a axis) exponent(v values, cost string) float64 {
 // measure runs each point once, on a new node.
 func (a axis) measure(s *session, ctx context.Context, v values) error {
 	for _, n := range a.points {
-		cfg := s.oneNode(fmt.Sprint("producer.id.max.per.partition=", max(n, 100_000)))
+		cfg := clusterOf(1, fmt.Sprint("producer.id.max.per.partition=", max(n, 100_000)))
 		err := s.withNodes(ctx, cfg, func(node *nodes) error {
 			got, err := a.measurePoint(ctx, node, n, s.cfg.duration/4)
 			if err == nil {

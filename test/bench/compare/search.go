@@ -3,19 +3,19 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"net/http"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 const (
@@ -44,10 +44,10 @@ type searchBench struct {
 // and in its effect on a producer. The topic takes three times --size on disk.
 func searchRows(flags *flag.FlagSet) []row {
 	b := new(searchBench)
-	intFlag(flags, &b.mebibytes, "size", 1024, 1, 1<<20, "MiB of values to search")
-	intFlag(flags, &b.valueBytes, "record", recordBytes, 200, 64<<10, "record value size in bytes")
-	intFlag(flags, &b.batchBytes, "batch", 128<<10, 1<<10, 1_000_000, "maximum batch size in bytes")
-	intFlag(flags, &b.rate, "rate", 1000, 1, 100_000, "records per second of the producer whose latency is measured")
+	runner.Between(flags, &b.mebibytes, "size", 1024, 1, 1<<20, "MiB of values to search")
+	runner.Between(flags, &b.valueBytes, "record", recordBytes, 200, 64<<10, "record value size in bytes")
+	runner.Between(flags, &b.batchBytes, "batch", 128<<10, 1<<10, 1_000_000, "maximum batch size in bytes")
+	runner.Between(flags, &b.rate, "rate", 1000, 1, 100_000, "records per second of the producer whose latency is measured")
 	flags.BoolVar(&b.zstd, "zstd", false, "compress the batches")
 	return []row{{name: "search", title: "a search over HTTP on three nodes", measure: b.measure, targets: []target{
 		atLeast("text search", pairedRatio(throughput, textSearch, plainFetch), 0.5, "× plain fetch"),
@@ -59,7 +59,7 @@ func searchRows(flags *flag.FlagSet) []row {
 }
 
 func (b *searchBench) measure(s *session, ctx context.Context, v values) error {
-	return s.withNodes(ctx, brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: replicas}, func(n *nodes) error {
+	return s.withNodes(ctx, clusterOf(replicas), func(n *nodes) error {
 		b.session, b.nodes, b.records = s, n, b.mebibytes*mib/b.valueBytes
 		if err := b.fill(ctx); err != nil {
 			return err
@@ -96,17 +96,15 @@ func (b *searchBench) fill(ctx context.Context) error {
 	if b.zstd {
 		codec = kgo.ZstdCompression()
 	}
-	client, err := kgo.NewClient(kgo.SeedBrokers(e.addrs...), kgo.DefaultProduceTopic(searchedTopic), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+	client, err := e.newClient(kgo.DefaultProduceTopic(searchedTopic), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(codec), kgo.ProducerBatchMaxBytes(int32(max(b.batchBytes, 2*b.valueBytes))))
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	first := kgo.AbortingFirstErrPromise(client)
-	for i := range b.records {
-		client.Produce(ctx, &kgo.Record{Partition: int32(i % searchedPartitions), Key: fmt.Append(nil, i), Value: b.payment(i)}, first.Promise())
-	}
-	return errors.Join(client.Flush(ctx), first.Err())
+	return produceAll(ctx, client, b.records, func(i int) *kgo.Record {
+		return &kgo.Record{Partition: int32(i % searchedPartitions), Key: fmt.Append(nil, i), Value: b.payment(i)}
+	})
 }
 
 // measureMemory restarts the nodes, so that the peak of the searching node is not that of the fill.
@@ -150,19 +148,11 @@ type pass func(context.Context) error
 
 // consume is a pass of a franz-go consumer with its default fetch sizes.
 func (b *searchBench) consume(ctx context.Context) error {
-	client, err := kgo.NewClient(kgo.SeedBrokers(b.nodes.Addrs()...), kgo.ConsumeTopics(searchedTopic))
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	for left := b.records; left > 0; {
-		fetches := client.PollFetches(ctx)
-		if err := fetches.Err(); err != nil {
-			return err
-		}
+	left := b.records
+	return b.nodes.endpoint().consume(ctx, searchedTopic, func(fetches kgo.Fetches) (bool, error) {
 		left -= fetches.NumRecords()
-	}
-	return nil
+		return left <= 0, nil
+	})
 }
 
 // searchAll is a pass that fails unless it finds each record of customer 7.
@@ -178,21 +168,13 @@ func (b *searchBench) searchAll(ctx context.Context, query string) error {
 func (b *searchBench) search(ctx context.Context, query string) (matches int, err error) {
 	for cursor := ""; ; {
 		url := "http://" + b.nodes.Node(0).Config().HTTP + "/v1/topics/" + searchedTopic + "/search?" + query + cursor
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-		if err != nil {
-			return 0, err
-		}
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			return 0, err
-		}
 		var page struct {
 			Records []struct{}
 			Cursor  *string
 		}
-		body, err := io.ReadAll(resp.Body)
-		if err := errors.Join(err, resp.Body.Close(), json.Unmarshal(body, &page)); err != nil || resp.StatusCode != http.StatusOK {
-			return 0, errors.Join(fmt.Errorf("search for %s: %s: %.300s", query, resp.Status, body), err)
+		body, err := request(ctx, http.MethodGet, url)
+		if err := cmp.Or(err, json.Unmarshal(body, &page)); err != nil {
+			return 0, fmt.Errorf("search for %s: %w", query, err)
 		}
 		if matches += len(page.Records); page.Cursor == nil {
 			return matches, nil

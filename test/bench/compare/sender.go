@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -80,4 +81,20 @@ func (s *sender) open(ctx context.Context, e endpoint, topic string) (err error)
 		return err
 	}
 	return s.connect(e, 1)
+}
+
+// checkStored fails unless the partitions have as many records as the sender has sent.
+func (s *sender) checkStored(c *rawclient.Client) error {
+	stored := 0
+	for partition := range int32(s.partitions) {
+		_, end, err := c.Offsets(s.topic, partition)
+		if err != nil {
+			return err
+		}
+		stored += int(end)
+	}
+	if stored != s.sent {
+		return fmt.Errorf("after the restart: %d records, want %d", stored, s.sent)
+	}
+	return nil
 }

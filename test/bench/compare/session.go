@@ -3,15 +3,18 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"syscall"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/runner"
@@ -40,8 +43,6 @@ type session struct {
 	kafkaJars string // their directory, once Kafka has been started
 	// paymentClusters holds the clusters of the rows of maintenance, by subject.
 	paymentClusters map[string]*paymentCluster
-	// baselineCommit is the commit of cfg.baseline, if the session has built it.
-	baselineCommit string
 }
 
 func newSession(ctx context.Context, cfg config, out io.Writer) (*session, error) {
@@ -141,6 +142,7 @@ type nodes struct {
 
 // startNodes starts a cluster on empty directories, and waits until it is ready.
 func (s *session) startNodes(ctx context.Context, cfg brokerproc.ClusterConfig) (_ *nodes, err error) {
+	cfg.Binary = cmp.Or(cfg.Binary, s.cfg.binary)
 	if cfg.DiskFaults {
 		if s.cfg.faultBinary == "" {
 			if s.cfg.faultBinary, err = brokerproc.BuildWithDiskFaults(ctx, s.dir); err != nil {
@@ -171,9 +173,31 @@ func (s *session) withNodes(ctx context.Context, cfg brokerproc.ClusterConfig, f
 	return errors.Join(f(n), n.remove())
 }
 
-// oneNode returns the configuration of a single broker with the given settings.
-func (s *session) oneNode(set ...string) brokerproc.ClusterConfig {
-	return brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: 1, Set: set}
+// onNewNodes returns a contender that has a new cluster for each run.
+func (s *session) onNewNodes(ctx context.Context, subject string, cfg brokerproc.ClusterConfig, run func(*nodes) (sample, error)) contender {
+	return contender{subject, func() (got sample, err error) {
+		err = s.withNodes(ctx, cfg, func(n *nodes) (err error) {
+			got, err = run(n)
+			return err
+		})
+		return got, err
+	}}
+}
+
+// withTopic is withNodes for a cluster that has the topic topicName.
+func (s *session) withTopic(ctx context.Context, cfg brokerproc.ClusterConfig, partitions int, configs map[string]string, f func(*nodes, rawclient.Topic) error) error {
+	return s.withNodes(ctx, cfg, func(n *nodes) error {
+		topic, err := n.endpoint().createTopic(ctx, topicName, partitions, configs)
+		if err != nil {
+			return err
+		}
+		return f(n, topic)
+	})
+}
+
+// clusterOf returns the configuration of count nodes with the given settings.
+func clusterOf(count int, set ...string) brokerproc.ClusterConfig {
+	return brokerproc.ClusterConfig{Nodes: count, Set: set}
 }
 
 // awaitReady waits for all nodes, and sets startup to the longest time that one took.
@@ -199,6 +223,24 @@ func (n *nodes) stop(ctx context.Context) error {
 	return n.Terminate(ctx)
 }
 
+// metrics adds up metrics over all nodes, each of which must have them. Their names lack "oncemq_".
+func (n *nodes) metrics(ctx context.Context, sums map[string]*float64) error {
+	for i := range n.Nodes() {
+		m, err := n.Node(i).Metrics(ctx)
+		if err != nil {
+			return err
+		}
+		for name, sum := range sums {
+			value, found := m.Sum("oncemq_" + name)
+			if !found {
+				return fmt.Errorf("node %d has no metric oncemq_%s", i+1, name)
+			}
+			*sum += value
+		}
+	}
+	return nil
+}
+
 // remove kills the nodes and deletes their data.
 func (n *nodes) remove() error { return errors.Join(n.Close(), os.RemoveAll(n.dir)) }
 
@@ -208,78 +250,6 @@ func (n *nodes) endpoint() endpoint {
 		e.pids = append(e.pids, n.Node(i).PID())
 	}
 	return e
-}
-
-// endpoint is the addresses and processes of a cluster of either kind.
-type endpoint struct {
-	addrs []string
-	pids  []int
-}
-
-func (e endpoint) dial() (*rawclient.Client, error) {
-	return rawclient.Dial(e.addrs[0], rawclient.Options{Timeout: waitTimeout})
-}
-
-// createTopic creates a topic with a replica on every node, and waits until all partitions have a
-// leader.
-func (e endpoint) createTopic(ctx context.Context, name string, partitions int, configs map[string]string) (rawclient.Topic, error) {
-	c, err := e.dial()
-	if err != nil {
-		return rawclient.Topic{}, err
-	}
-	defer func() { _ = c.Close() }()
-	topic, err := c.CreateReplicatedTopic(name, int32(partitions), int16(len(e.addrs)), configs)
-	if err != nil {
-		return topic, err
-	}
-	return topic, await(ctx, "the leaders of "+name, scrapeInterval, func() (bool, error) {
-		resp, err := c.Metadata(name)
-		if err != nil || len(resp.Topics) != 1 {
-			return false, err
-		}
-		led := 0
-		for _, p := range resp.Topics[0].Partitions {
-			if p.ErrorCode == 0 && p.Leader >= 0 {
-				led++
-			}
-		}
-		return led == partitions, nil
-	})
-}
-
-func (e endpoint) deleteTopic(name string) error {
-	c, err := e.dial()
-	if err != nil {
-		return err
-	}
-	defer func() { _ = c.Close() }()
-	return c.DeleteTopic(name)
-}
-
-// settle waits until the brokers use at most a tenth of a core, so that their work on a created or
-// deleted topic is over. It gives up after 20 s, since the next run then shows that cost.
-func (e endpoint) settle(ctx context.Context) error {
-	const window = 250 * time.Millisecond
-	for range 20 * time.Second / window {
-		used, err := e.cpuDuring(func() error { return pause(ctx, window) })
-		if err != nil || used <= window/10 {
-			return err
-		}
-	}
-	return nil
-}
-
-// cpuDuring returns the CPU time that the brokers use while f runs.
-func (e endpoint) cpuDuring(f func() error) (time.Duration, error) {
-	before, err := cpuTime(e.pids)
-	if err != nil {
-		return 0, err
-	}
-	if err := f(); err != nil {
-		return 0, err
-	}
-	after, err := cpuTime(e.pids)
-	return after - before, err
 }
 
 // await polls until done returns true or an error.
@@ -300,13 +270,42 @@ func await(ctx context.Context, what string, interval time.Duration, done func()
 	}
 }
 
+// pause waits for d, and fails if ctx has ended by then.
 func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
+	delay.Sleep(ctx, d)
+	return ctx.Err()
+}
+
+// awaitRest waits until a state has been idle and unchanged for a period, and returns it.
+func awaitRest[T comparable](ctx context.Context, what string, interval, period time.Duration, read func() (state T, busy bool, err error)) (last T, err error) {
+	since := time.Now()
+	err = await(ctx, what, interval, func() (bool, error) {
+		state, busy, err := read()
+		if state != last || busy {
+			last, since = state, time.Now()
+		}
+		return time.Since(since) > period, err
+	})
+	return last, err
+}
+
+// request sends an HTTP request without a body, and returns the body of a successful response.
+func request(ctx context.Context, method, url string) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, method, url, http.NoBody)
+	if err != nil {
+		return nil, err
 	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+
+	body, err := io.ReadAll(resp.Body)
+	if err == nil && resp.StatusCode >= http.StatusMultipleChoices {
+		err = fmt.Errorf("%s %s: %s: %.300s", method, url, resp.Status, body)
+	}
+	return body, err
 }
 
 func millis(d time.Duration) float64 { return d.Seconds() * 1000 }

@@ -9,9 +9,6 @@ import (
 	"time"
 )
 
-// beforeShareGroups is the last commit without share groups.
-const beforeShareGroups = "438bbdb5"
-
 // groupKind is the kind of group that a run of these rows uses, or has beside its consumer.
 type groupKind string
 
@@ -66,17 +63,6 @@ func shareRows() []row {
 			measure: neighborLoad{batchRecords: 150}.measure, targets: beside},
 		{name: "share-java", title: "Java with `record_limit` on three quiet nodes", section: shares, published: []string{p50, p99},
 			measure: (*session).javaRecordLimit},
-		{name: "share-release", title: "a share group without delays, against release 0.4.0",
-			measure: (*session).shareCPUAgainstRelease, targets: []target{
-				atMost("CPU beyond the noise, "+singleRecordCPU.name, cpuBeyondNoise(singleRecordCPU.name), 3, "% more"),
-				atMost("CPU beyond the noise, "+fullFetchCPU.name, cpuBeyondNoise(fullFetchCPU.name), 3, "% more")}},
-		{name: "share-others", title: "other topics, against the build before share groups",
-			measure: func(s *session, ctx context.Context, v values) error {
-				return s.cpuAgainstCommit(ctx, v, beforeShareGroups, 4*s.cfg.rounds, s.cfg.duration/2)
-			},
-			targets: []target{
-				atMost("CPU of produce beyond the noise", cpuBeyondNoise(producing), 1, "% more"),
-				atMost("CPU of fetch beyond the noise", cpuBeyondNoise(fetching), 1, "% more")}},
 	}
 }
 

@@ -74,8 +74,8 @@ func (t *pairTopic) startJavaMember(ctx context.Context, jars, source string) (*
 	if err != nil {
 		return nil, err
 	}
-	producer, err := kgo.NewClient(kgo.SeedBrokers(t.addrs...), kgo.DefaultProduceTopic(t.name), kgo.ProducerLinger(0),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordDeliveryTimeout(waitTimeout))
+	producer, err := t.newClient(kgo.DefaultProduceTopic(t.name), kgo.ProducerLinger(0),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.RecordDeliveryTimeout(waitTimeout))
 	if err != nil {
 		return nil, err
 	}
@@ -111,22 +111,12 @@ func (t *pairTopic) startJavaMember(ctx context.Context, jars, source string) (*
 
 // awaitSpread waits until each node leads one of the topic's partitions.
 func (t *pairTopic) awaitSpread(ctx context.Context) error {
-	conn, err := t.dial()
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-
-	return await(ctx, "a leader on each node", scrapeInterval, func() (bool, error) {
-		resp, err := conn.Metadata(t.name)
-		if err != nil {
-			return false, err
-		}
+	return t.awaitPartitions(ctx, "a leader on each node for", t.name, func(partitions []partitionInfo) bool {
 		leaders := make(map[int32]bool)
-		for _, p := range resp.Topics[0].Partitions {
+		for _, p := range partitions {
 			leaders[p.Leader] = true
 		}
-		return len(leaders) == replicas, nil
+		return len(leaders) == replicas
 	})
 }
 

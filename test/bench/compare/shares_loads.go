@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/stats"
 )
 
 const (
@@ -37,14 +38,7 @@ func (t *pairTopic) newWriter(ctx context.Context) (*taskWriter, error) {
 		return nil, err
 	}
 	conn, err := t.dial()
-	if err != nil {
-		return nil, err
-	}
-	resp, err := conn.Metadata(t.name)
-	if err != nil {
-		return nil, errors.Join(err, conn.Close())
-	}
-	return &taskWriter{Client: conn, topic: rawclient.Topic{Name: t.name, ID: resp.Topics[0].TopicID}}, nil
+	return &taskWriter{Client: conn, topic: rawclient.Topic{Name: t.name, ID: t.id}}, err
 }
 
 // write writes batches, and waits until they are stored.
@@ -73,8 +67,7 @@ func stampedValue() []byte {
 func ageOf(stamp uint64) time.Duration { return time.Since(clockStart) - time.Duration(stamp) }
 
 func percentiles(latencies []time.Duration) sample {
-	slices.Sort(latencies)
-	return sample{p50: millis(latencies[len(latencies)/2]), p99: millis(latencies[len(latencies)*99/100])}
+	return sample{p50: millis(stats.Percentile(latencies, 50)), p99: millis(stats.Percentile(latencies, 99))}
 }
 
 // every calls f at the interval until ctx ends, and at least once.

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/tools/bench"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 const (
@@ -37,11 +39,11 @@ type startupSuite struct {
 // log. The defaults take several minutes and 11 GiB of disk.
 func startupRows(flags *flag.FlagSet) []row {
 	b := new(startupSuite)
-	intFlag(flags, &b.producers, "producers", 1_000_000, 1, 1e9, "producers in the broker's state")
-	intFlag(flags, &b.producerPartitions, "producer-partitions", 16, 1, 1000, "partitions to spread the producers over")
-	intFlag(flags, &b.batches, "batches", 5, 1, 5, "batches per producer")
-	intFlag(flags, &b.logMiB, "log-mib", 10<<10, 1, 1e9, "log size in MiB")
-	intFlag(flags, &b.logPartitions, "log-partitions", 4, 1, 1000, "partitions to spread the log over")
+	runner.Between(flags, &b.producers, "producers", 1_000_000, 1, 1e9, "producers in the broker's state")
+	runner.Between(flags, &b.producerPartitions, "producer-partitions", 16, 1, 1000, "partitions to spread the producers over")
+	runner.Between(flags, &b.batches, "batches", 5, 1, 5, "batches per producer")
+	runner.Between(flags, &b.logMiB, "log-mib", 10<<10, 1, 1e9, "log size in MiB")
+	runner.Between(flags, &b.logPartitions, "log-partitions", 4, 1, 1000, "partitions to spread the log over")
 	flags.BoolVar(&b.cold, "cold", false, "evict the files from the page cache before they are read")
 	ready := func(after string, limit float64) target {
 		return atMost("ready "+after, medianOf(after, readyTime), limit, "ms")
@@ -53,7 +55,7 @@ func startupRows(flags *flag.FlagSet) []row {
 }
 
 func (b *startupSuite) manyProducers(s *session, ctx context.Context, v values) error {
-	cfg := s.oneNode(fmt.Sprint("producer.id.max.per.partition=", max(100_000, b.producers)),
+	cfg := clusterOf(1, fmt.Sprint("producer.id.max.per.partition=", max(100_000, b.producers)),
 		fmt.Sprint("producer.id.max.per.node=", max(2_000_000, b.producers)))
 	return s.withNodes(ctx, cfg, func(n *nodes) error {
 		fill := &sender{partitions: b.producerPartitions, producers: b.producers, value: []byte("one record")}
@@ -69,10 +71,7 @@ func (b *startupSuite) manyProducers(s *session, ctx context.Context, v values) 
 }
 
 func (b *startupSuite) longLog(s *session, ctx context.Context, v values) error {
-	return s.withNodes(ctx, s.oneNode(), func(n *nodes) error {
-		if _, err := n.endpoint().createTopic(ctx, topicName, b.logPartitions, nil); err != nil {
-			return err
-		}
+	return s.withTopic(ctx, clusterOf(1), b.logPartitions, nil, func(n *nodes, _ rawclient.Topic) error {
 		fill, err := openLog(ctx, n)
 		if err != nil {
 			return err

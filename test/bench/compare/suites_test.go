@@ -101,7 +101,7 @@ func TestReleaseAlternatesTheBuilds(t *testing.T) {
 	s := &session{cfg: config{rounds: 2, binary: "new", faultBinary: "faults", baseline: "old/oncemq"}}
 
 	v := values{}
-	err := s.againstRelease(t.Context(), v, r, "")
+	err := s.againstRelease(t.Context(), v, r)
 
 	const now, before = "new,faults,1", "old/oncemq,old/faultbroker,1"
 	if want := []string{now, before, before, now}; err != nil || !slices.Equal(order, want) {

@@ -33,7 +33,7 @@ func (s *session) tls(ctx context.Context, v values, mode bench.Mode) error {
 	if err != nil {
 		return err
 	}
-	ca, node := testcert.NewCA(), s.oneNode()
+	ca, node := testcert.NewCA(), clusterOf(1)
 	cert, key := ca.Server().Write(s.dir, "server")
 	node.Args = []string{"--listener", "tls.listen=" + tlsAddr, "--listener", "tls.tls-cert=" + cert, "--listener", "tls.tls-key=" + key}
 	return s.withNodes(ctx, node, func(n *nodes) error {

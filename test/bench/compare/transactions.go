@@ -4,11 +4,8 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
-	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -20,6 +17,7 @@ const (
 	endP50                 = "EndTxn p50, ms"
 	inProduces, endRatio   = "p50, × produce", "EndTxn, × produce"
 	committedCPU, usualCPU = "read_committed, µs/fetch", "read_uncommitted, µs/fetch"
+	extraCPU               = "extra CPU, %"
 )
 
 // The subjects of the row rounds, by where the coordinators are.
@@ -29,10 +27,9 @@ const onLeader, elsewhere = "same node", "other node"
 // IDs.
 var txnSettings = []string{"auto.leader.rebalance.enable=false", "transaction.state.log.num.partitions=9", "offsets.topic.num.partitions=9"}
 
-// transactionsRows measures transactions against a plain produce, and what their code costs a
-// cluster that has none. docs/design/benchmarks.md has the method.
-func transactionsRows(flags *flag.FlagSet) []row {
-	commit := flags.String("baseline-commit", brokerproc.SecondRelease, "commit to build for the row others, unless --baseline is set")
+// transactionsRows measures transactions against a plain produce. docs/design/benchmarks.md has the
+// method.
+func transactionsRows(*flag.FlagSet) []row {
 	const produces = "× produce"
 	targets := []target{
 		atMost("EndTxn", medianOf(newProtocol.on(oncemq), endRatio), 1.5, produces),
@@ -44,7 +41,7 @@ func transactionsRows(flags *flag.FlagSet) []row {
 	return []row{
 		{name: "three", title: "three nodes, and Kafka", measure: (*session).transactionsOnThree, targets: targets},
 		{name: "one", title: "one node", targets: targets, measure: func(s *session, ctx context.Context, v values) error {
-			return s.withTransactions(ctx, s.oneNode(txnSettings...), func(n *nodes) error {
+			return s.withTransactions(ctx, clusterOf(1, txnSettings...), func(n *nodes) error {
 				return s.compareTransactions(ctx, v, txnBroker{oncemq, n.endpoint(), s.cfg.duration})
 			})
 		}},
@@ -52,13 +49,6 @@ func transactionsRows(flags *flag.FlagSet) []row {
 		{name: "rounds", title: "30 ms round trip", measure: (*session).transactionRounds, targets: []target{
 			atMost("transaction", medianOf(newProtocol.on(onLeader), inProduces), 3.5, produces),
 			atMost("with offsets", medianOf(newWithOffsets.on(onLeader), inProduces), 5.5, produces)}},
-		{name: "others", title: "three nodes without transactions, against the baseline",
-			measure: func(s *session, ctx context.Context, v values) error {
-				return s.cpuAgainstCommit(ctx, v, *commit, s.cfg.rounds, 4*s.cfg.duration)
-			},
-			targets: []target{
-				atMost("CPU of produce beyond the noise", cpuBeyondNoise(producing), 1, "% more"),
-				atMost("CPU of fetch beyond the noise", cpuBeyondNoise(fetching), 1, "% more")}},
 	}
 }
 
@@ -72,16 +62,11 @@ func (s *session) withTransactions(ctx context.Context, cfg brokerproc.ClusterCo
 	})
 }
 
-func (s *session) transactionsOnThree(ctx context.Context, v values) (err error) {
-	dir := filepath.Join(s.dir, "kafka")
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	cluster, err := s.startKafka(ctx, dir, replicas, txnSettings...)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, cluster.Close()) }()
-	return s.withTransactions(ctx, brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: replicas, Set: txnSettings}, func(n *nodes) error {
-		return s.compareTransactions(ctx, v, txnBroker{kafka, endpointOf(cluster), s.cfg.warmup}, txnBroker{oncemq, n.endpoint(), s.cfg.duration})
+func (s *session) transactionsOnThree(ctx context.Context, v values) error {
+	return s.withKafkaNodes(ctx, replicas, txnSettings, func(theirs endpoint) error {
+		return s.withTransactions(ctx, clusterOf(replicas, txnSettings...), func(n *nodes) error {
+			return s.compareTransactions(ctx, v, txnBroker{kafka, theirs, s.cfg.warmup}, txnBroker{oncemq, n.endpoint(), s.cfg.duration})
+		})
 	})
 }
 
@@ -145,7 +130,7 @@ func (s *session) latencyContender(ctx context.Context, v values, subject string
 // transactionRounds counts sequential replication rounds. With delayed links a produce takes one
 // round trip and little else, so a latency in produces is a number of round trips.
 func (s *session) transactionRounds(ctx context.Context, v values) error {
-	return s.withTransactions(ctx, s.linkedNodes(txnSettings...), func(n *nodes) error {
+	return s.withTransactions(ctx, linkedNodes(txnSettings...), func(n *nodes) error {
 		p, err := n.endpoint().newPartition(ctx, topicName)
 		if err == nil { // creates the internal topics
 			_, err = p.latencies(ctx, true, 0)
@@ -175,7 +160,6 @@ func (e endpoint) newPartition(ctx context.Context, name string) (p benchPartiti
 	if err != nil {
 		return p, err
 	}
-	node := part.Leader - 1
-	p.cluster, p.leader, p.leaderID = e, endpoint{e.addrs[node : node+1], e.pids[node : node+1]}, part.Leader
+	p.cluster, p.leader, p.leaderID = e, e.node(int(part.Leader)-1), part.Leader
 	return p, nil
 }

@@ -88,8 +88,7 @@ func (p benchPartition) withProducer(ctx context.Context, l txnLoad, remote bool
 	defer cancel()
 	w := &txnProducer{txnLoad: l, benchPartition: p}
 	options := []kgo.Opt{
-		kgo.SeedBrokers(p.cluster.addrs...), kgo.DefaultProduceTopic(p.topic.Name),
-		kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()),
+		kgo.DefaultProduceTopic(p.topic.Name), kgo.ProducerLinger(0),
 		kgo.ConcurrentTransactionsBackoff(txnBackoff), kgo.RetryBackoffFn(func(int) time.Duration { return txnBackoff }),
 		kgo.RequestRetries(math.MaxInt32), kgo.MetadataMinAge(10 * time.Millisecond),
 	}
@@ -108,7 +107,7 @@ func (p benchPartition) withProducer(ctx context.Context, l txnLoad, remote bool
 		versions.SetMaxKeyVersion(int16(kmsg.AddPartitionsToTxn), 3) // later ones are for brokers
 		options = append(options, kgo.MaxVersions(versions))
 	}
-	if w.client, err = kgo.NewClient(options...); err != nil {
+	if w.client, err = p.cluster.newClient(options...); err != nil {
 		return err
 	}
 	defer w.client.Close()
