@@ -168,7 +168,7 @@ stress: all-tools
 bench:
 	CGO_ENABLED=0 go run ./test/bench/compare $(BENCH_FLAGS)
 
-# Compares dedup.scope=topic with partition scope. Needs the git history and an idle machine.
+# Compares dedup.scope=topic with partition scope. Needs an idle machine.
 bench-scope:
 	CGO_ENABLED=0 go run ./test/bench/compare scope $(BENCH_FLAGS)
 
@@ -248,7 +248,7 @@ soak-nodesim:
 soak-planted:
 	go run ./test/sim --planted
 
-# Needs the git history and an idle machine.
+# Needs an idle machine.
 soak-cleaner:
 	$(SOAK_TEST) ./internal/storage/cleaner -seeds 1000
 	go run ./test/bench/compare compaction --check
