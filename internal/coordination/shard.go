@@ -139,9 +139,6 @@ func (s *Shard) Sleep(d time.Duration) bool {
 // call AfterCommit.
 func (s *Shard) AfterCommit(f func()) { s.hold(response{send: f}) }
 
-// AfterReadIndex is AfterCommit, but also waits for a ReadIndex round.
-func (s *Shard) AfterReadIndex(f func()) { s.hold(response{send: f, needsReadIndex: true}) }
-
 // leads reports whether this node leads the partition in the shard's term.
 func (s *Shard) leads() bool {
 	status := s.partition.Status()

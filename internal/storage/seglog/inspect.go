@@ -54,10 +54,6 @@ type Finding struct {
 	// truncation exists.
 	Index  raftid.Index
 	Offset batch.Offset // offset of that entry, or -1 if unknown
-	// LostEntries and LostOffsets count from there to the last known end of the log, derived from
-	// the recovery point and from valid entries, headers and index records after the corruption.
-	// They are lower bounds, and 0 if nothing is known.
-	LostEntries, LostOffsets int64
 }
 
 // inspector accumulates the result of Inspect.
@@ -253,15 +249,6 @@ func (r *recovery) inspection() (Inspection, error) {
 		}
 	}
 	i.Findings = r.inspector.findings
-	for k := range i.Findings {
-		f := &i.Findings[k]
-		if f.Index > 0 {
-			f.LostEntries = max(0, int64(r.inspector.end.index-f.Index))
-		}
-		if f.Index > 0 && f.Offset >= 0 {
-			f.LostOffsets = max(0, int64(r.inspector.end.offset-f.Offset))
-		}
-	}
 	slices.SortStableFunc(i.Findings, func(a, b Finding) int {
 		return cmp.Or(cmp.Compare(a.Index, b.Index), cmp.Compare(a.Position, b.Position))
 	})

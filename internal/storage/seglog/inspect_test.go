@@ -76,8 +76,8 @@ func (s *storedLog) checkDiscard(t testing.TB, found Inspection, from raftid.Ind
 	t.Helper()
 	first := found.Findings[0].Index // findings are sorted
 	for _, f := range found.Findings {
-		if f.LostEntries < 0 || f.LostOffsets < 0 || f.Index > 0 && f.Index < first {
-			t.Fatalf("finding %+v is invalid or out of order after %+v", f, found.Findings[0])
+		if f.Index > 0 && f.Index < first {
+			t.Fatalf("finding %+v is out of order after %+v", f, found.Findings[0])
 		}
 	}
 	if first == 0 || from >= first {
@@ -169,21 +169,18 @@ func TestInspectReportsLossOfOneCorruptEntry(t *testing.T) {
 			}
 			f := got.Findings[0]
 			f.Detail = ""
-			want := Finding{
-				File: filepath.Join(testDir, name+logSuffix), Position: int64(r.position), Index: i, Offset: at.offset,
-				LostEntries: int64(25 - i), LostOffsets: int64(end.offset - at.offset),
-			}
-			if f.LostOffsets == want.LostOffsets-2 && i == 24 {
+			want := Finding{File: filepath.Join(testDir, name+logSuffix), Position: int64(r.position), Index: i, Offset: at.offset}
+			if got.NextOffset == end.offset-2 && i == 24 {
 				// only the index describes the last batch, and it lacks the record count
-				f.LostOffsets += 2
+				got.NextOffset += 2
 			}
-			if f != want {
-				t.Fatalf("entry %d: finding = %+v, want %+v", i, f, want)
+			if f != want || got.Next != 25 || got.NextOffset != end.offset {
+				t.Fatalf("entry %d: finding = %+v before index %d and offset %d, want %+v before %+v", i, f, got.Next, got.NextOffset, want, end)
 			}
 		}
 		// Without the index, the rest of the segment is unknown.
 		got := corrupted.with(t, name+indexSuffix, nil).inspected(t, OpenOptions{RecoveryPoint: s.point})
-		if f := got.Findings[0]; len(got.Findings) != 1 || f.Index != i || f.LostEntries != int64(25-i) {
+		if f := got.Findings[0]; len(got.Findings) != 1 || f.Index != i || got.Next != 25 {
 			t.Fatalf("entry %d, no index: %+v", i, got.Findings)
 		}
 	}
@@ -208,13 +205,8 @@ func TestInspectContinuesAfterCorruption(t *testing.T) {
 	for _, f := range found.Findings {
 		got = append(got, f.Index)
 	}
-	if !slices.Equal(got, want) {
-		t.Fatalf("unexpected findings %+v", found.Findings)
-	}
-	for _, f := range found.Findings {
-		if f.LostEntries != int64(25-f.Index) {
-			t.Errorf("%+v", f)
-		}
+	if !slices.Equal(got, want) || found.Next != 25 {
+		t.Fatalf("unexpected findings %+v before index %d", found.Findings, found.Next)
 	}
 }
 
@@ -223,7 +215,7 @@ func TestInspectIgnoresTornTailAfterCorruption(t *testing.T) {
 	content := s.file(t, s.last+logSuffix)
 	content[s.points[2].Position+20] ^= 1
 	got := s.with(t, s.last+logSuffix, append(content, 1, 2, 3)).inspected(t, OpenOptions{SameBoot: true})
-	if len(got.Findings) != 1 || got.Findings[0].Index != 20 || got.Findings[0].LostEntries != 5 {
+	if len(got.Findings) != 1 || got.Findings[0].Index != 20 || got.Next != 25 {
 		t.Errorf("unexpected findings %+v", got.Findings)
 	}
 }
