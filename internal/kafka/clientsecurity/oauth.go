@@ -127,6 +127,9 @@ const (
 
 // tokenEndpoint gets tokens with OAuth's client credentials grant (RFC 6749, section 4.4). All
 // connections share one token.
+//
+// Package oauth2/clientcredentials does not fit. It always URL-encodes the client secret, which
+// Kafka's clients do only on request, and it drops a valid token as soon as a renewal fails.
 type tokenEndpoint struct {
 	url       *url.URL
 	id, scope string

@@ -27,6 +27,9 @@ const (
 var errNoUsableKey = errors.New("key set has no key for signatures: ECDSA, Ed25519, or RSA of 2048 to 8192 bits")
 
 // keyCache holds the newest key set, and fetches the next.
+//
+// Package keyfunc does not fit. It rejects a whole set for one malformed key, and it does not tell
+// when a set was fetched, which find needs to keep a rotation from failing logins for good.
 type keyCache struct {
 	source source
 	logger *slog.Logger
