@@ -8,9 +8,34 @@ import (
 	"time"
 )
 
-const localTimeLayout = "2006-01-02T15:04:05.999999999"
+const (
+	timeOfDayLayout = "15:04:05.999999999"
+	localTimeLayout = "2006-01-02T" + timeOfDayLayout
+
+	day = 24 * time.Hour
+)
+
+// avroTimes has the text form of each logical type of an integer, and the unit that it counts.
+var avroTimes = map[string]struct {
+	layout string
+	unit   time.Duration
+}{
+	"date":                   {time.DateOnly, day},
+	"time-millis":            {timeOfDayLayout, time.Millisecond},
+	"time-micros":            {timeOfDayLayout, time.Microsecond},
+	"timestamp-millis":       {time.RFC3339Nano, time.Millisecond},
+	"timestamp-micros":       {time.RFC3339Nano, time.Microsecond},
+	"timestamp-nanos":        {time.RFC3339Nano, time.Nanosecond},
+	"local-timestamp-millis": {localTimeLayout, time.Millisecond},
+	"local-timestamp-micros": {localTimeLayout, time.Microsecond},
+	"local-timestamp-nanos":  {localTimeLayout, time.Nanosecond},
+}
 
 // avroReader converts one Avro payload to JSON.
+//
+// Package avro builds the whole value before its size can be checked, and no limit on the payload
+// bounds that: 3 KB of nested arrays of nulls take over 60 MiB, and nested empty records need no
+// byte at all.
 type avroReader struct {
 	writer
 	data []byte // the unread part
@@ -142,26 +167,14 @@ func (r *avroReader) integer(t *avroType) {
 	if t.kind == "int" && n != int64(int32(n)) {
 		r.fail(errors.New("an int has more than 32 bits"))
 	}
+
 	written := false
-	switch t.logical {
-	case "date":
-		written = t.kind == "int" && r.time(n*86400, 0, time.DateOnly)
-	case "time-millis":
-		written = n >= 0 && n < 86400e3 && r.ticks(n, 1e3, "15:04:05.999")
-	case "time-micros":
-		written = n >= 0 && n < 86400e6 && r.ticks(n, 1e6, "15:04:05.999999")
-	case "timestamp-millis":
-		written = r.ticks(n, 1e3, time.RFC3339Nano)
-	case "timestamp-micros":
-		written = r.ticks(n, 1e6, time.RFC3339Nano)
-	case "timestamp-nanos":
-		written = r.ticks(n, 1e9, time.RFC3339Nano)
-	case "local-timestamp-millis":
-		written = r.ticks(n, 1e3, localTimeLayout)
-	case "local-timestamp-micros":
-		written = r.ticks(n, 1e6, localTimeLayout)
-	case "local-timestamp-nanos":
-		written = r.ticks(n, 1e9, localTimeLayout)
+	switch form, isTime := avroTimes[t.logical]; {
+	case !isTime:
+	case form.unit == day:
+		written = r.time(n*86400, 0, form.layout)
+	case form.layout != timeOfDayLayout || n >= 0 && n < int64(day/form.unit):
+		written = r.ticks(n, int64(time.Second/form.unit), form.layout)
 	}
 	if !written {
 		r.int(n)

@@ -83,6 +83,10 @@ func avroExamples() []example {
 		{"branch", `["null"]`, longs(-1), "error: union index -1"},
 		{"record that contains itself", record("R", `"R"`, `"R"`), "", "error: nested more than"},
 		{"billion nulls", `{"type":"array","items":"null"}`, longs(1e9, 0), "error: above the limit"},
+		{
+			"nested arrays of nulls", `{"type":"array","items":{"type":"array","items":"null"}}`,
+			longs(100) + strings.Repeat(longs(4096, 0), 100) + longs(0), "error: above the limit",
+		},
 		{"huge scale", decimal(6e4), longs(1) + "\x01", "error: limit of 1000 digits"},
 		{"huge negative scale", logical("bytes", "big-decimal"), longs(1) + "\x01" + longs(-2e9), "error: limit of 1000 digits"},
 	}

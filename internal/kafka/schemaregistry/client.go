@@ -67,7 +67,8 @@ func (r reference) within(parentSubject string) string {
 	return contextStart + name + ":" + subject
 }
 
-// client calls the registry's REST API.
+// client calls the registry's REST API. The client of franz-go's package sr would read responses
+// without a limit, and its errors quote their bodies, which could repeat the credentials.
 type client struct {
 	http     *http.Client
 	base     string // without credentials

@@ -3,9 +3,8 @@
 //
 // The wire format is a zero byte, a schema ID of four bytes, and a payload in Avro, Protobuf or
 // JSON. The ID may instead be a GUID, and may be in a header. Schemas are resolved as Confluent's
-// Java deserializers resolve them. Libraries parse the schemas. This package walks the payloads
-// itself, because the libraries' decoders build a whole value in memory before its size can be
-// checked.
+// Java deserializers resolve them. Libraries parse and link the schemas. This package reads and
+// writes the payloads itself, and each reader and writer says why.
 //
 // Invariants:
 //

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"google.golang.org/protobuf/reflect/protoreflect"
+
 	"github.com/oncemq/oncemq/internal/base/panics"
 )
 
@@ -35,8 +37,8 @@ type Encoder struct {
 
 	decoder *Decoder
 	schema  *schema
-	message *protoType // nil for Avro
-	prefix  []byte     // nil if the payload stands alone
+	message protoreflect.MessageDescriptor // nil for Avro
+	prefix  []byte                         // nil if the payload stands alone
 }
 
 // NewEncoder fetches a subject's schema, without a cache. Its error wraps ErrUnknownSchema if the
@@ -86,7 +88,7 @@ func (file *File) NewEncoder(schemaID *int32, guard *panics.Guard) (*Encoder, er
 		if e.message == nil {
 			return nil, ErrNoMessage
 		}
-		message = e.message.fullName()
+		message = string(e.message.FullName())
 	}
 
 	if schemaID == nil {

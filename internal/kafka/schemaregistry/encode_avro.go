@@ -15,6 +15,9 @@ import (
 )
 
 // avroWriter converts one JSON value to Avro.
+//
+// Package avro cannot do this: it writes maps in random order, so a resent record would be a
+// conflict. It also rounds floats and times without an error, and guesses a union's branch.
 type avroWriter struct {
 	walk
 	// inDefault is set within a field's default, which Avro writes in a JSON form of its own. Bytes
@@ -87,22 +90,6 @@ func (w *avroWriter) simple(out []byte, t *avroType, v value) ([]byte, error) {
 	return nil, w.mismatch(v, fmt.Sprintf("the type %.100s", t.kind))
 }
 
-// avroTimes has the text form of each logical type of an integer, and how many nanoseconds it counts.
-var avroTimes = map[string]struct {
-	layout string
-	unit   time.Duration
-}{
-	"date":                   {time.DateOnly, 24 * time.Hour},
-	"time-millis":            {time.TimeOnly, time.Millisecond},
-	"time-micros":            {time.TimeOnly, time.Microsecond},
-	"timestamp-millis":       {time.RFC3339, time.Millisecond},
-	"timestamp-micros":       {time.RFC3339, time.Microsecond},
-	"timestamp-nanos":        {time.RFC3339, time.Nanosecond},
-	"local-timestamp-millis": {localTimeLayout, time.Millisecond},
-	"local-timestamp-micros": {localTimeLayout, time.Microsecond},
-	"local-timestamp-nanos":  {localTimeLayout, time.Nanosecond},
-}
-
 // integer returns an int or a long. A time may be a text, or the number that is stored.
 func (w *avroWriter) integer(t *avroType, v value) (int64, error) {
 	bits := 64
@@ -118,7 +105,7 @@ func (w *avroWriter) integer(t *avroType, v value) (int64, error) {
 	}
 
 	at, ok := v.time(form.layout)
-	if form.layout == time.TimeOnly {
+	if form.layout == timeOfDayLayout {
 		at = at.AddDate(1970, 0, 0)
 	}
 	n := new(big.Int).Mul(big.NewInt(at.Unix()), big.NewInt(1e9))

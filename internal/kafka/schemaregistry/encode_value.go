@@ -29,7 +29,8 @@ const (
 	jsonObject
 )
 
-// value is parsed JSON that keeps the digits of its numbers and the order of its members.
+// value is parsed JSON that keeps the digits of its numbers and the order of its members. A Go map
+// would lose that order, in which the entries of a map are encoded, and hide a repeated name.
 type value struct {
 	kind jsonKind
 	// text is that of a boolean, a number or a string, and name that of an object's member.

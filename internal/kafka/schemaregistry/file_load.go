@@ -7,13 +7,10 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
 	"unicode/utf8"
-
-	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/textfile"
@@ -21,7 +18,7 @@ import (
 
 // FileConfig names a local schema.
 type FileConfig struct {
-	// Path is an .avsc or a .proto file. With another extension, the content decides.
+	// Path is a .proto file, or with any other extension an Avro schema.
 	Path string
 	// Message is the name of a Protobuf message, or the full name of an Avro type. If it is empty,
 	// Avro uses the whole schema, and Protobuf the message indexes or the file's only message.
@@ -40,13 +37,13 @@ func LoadFile(cfg FileConfig) (*File, error) {
 	}
 
 	file := &File{prefix: cmp.Or(cfg.Prefix, PrefixAuto)}
-	switch extension, start := strings.ToLower(filepath.Ext(cfg.Path)), strings.TrimSpace(text); {
-	case start == "":
+	switch {
+	case strings.TrimSpace(text) == "":
 		return nil, errors.New("the file is empty")
-	case extension == ".avsc" || extension != ".proto" && strings.ContainsAny(start[:1], `{["`):
-		err = l.loadAvro(file, text)
-	default:
+	case strings.EqualFold(filepath.Ext(cfg.Path), ".proto"):
 		err = l.loadProtobuf(file, text)
+	default:
+		err = l.loadAvro(file, text)
 	}
 	if err != nil {
 		return nil, err
@@ -95,7 +92,8 @@ func (l *fileLoader) loadAvro(file *File, text string) (err error) {
 	text = withoutComments(text)
 	var tree any
 	if e, ok := errors.AsType[*json.SyntaxError](json.Unmarshal([]byte(text), &tree)); ok {
-		return fmt.Errorf("invalid avro schema: line %d: %w", 1+strings.Count(text[:e.Offset], "\n"), e)
+		return fmt.Errorf("invalid avro schema: line %d: %w; the name of a Protobuf file must end in .proto",
+			1+strings.Count(text[:e.Offset], "\n"), e)
 	}
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(ignoredLogicalTypes(tree)))) {
 		l.warnings = append(l.warnings, fmt.Sprintf("logical type %.100q is ignored where it is unknown, "+
@@ -159,36 +157,22 @@ func (l *fileLoader) loadProtobuf(file *File, text string) (err error) {
 	if err := l.addProtobuf(l.Path, source{name: filepath.Base(l.Path), text: text}, nil); err != nil {
 		return err
 	}
-	if file.schema, err = parse("PROTOBUF", l.sources, l.limits); err != nil {
-		return err
-	}
 
 	// A missing import matters only if a field needs it. Many imports only declare options.
-	s := file.protobuf
-	if f := s.types.undefinedField(); f != nil && len(l.missing) > 0 {
-		return fmt.Errorf("type %.100q is not defined, and these imports were not found: %.300q", f.typeName, l.missing)
-	} else if f != nil {
-		return fmt.Errorf("type %.100q is not defined", f.typeName)
-	}
-	if len(s.messages) == 0 {
+	file.schema, err = parse("PROTOBUF", l.sources, l.limits)
+	switch {
+	case err != nil && len(l.missing) > 0:
+		return fmt.Errorf("%w, and these imports were not found: %.300q", err, l.missing)
+	case err != nil:
+		return err
+	case file.protobuf.messages.Len() == 0:
 		return errors.New("the file has no message")
+	case l.Message != "":
+		file.message, err = file.protobuf.resolve(l.Message)
+	case file.prefix == PrefixNone && file.defaultMessage() == nil:
+		return ErrNoMessage
 	}
-
-	if l.Message == "" {
-		if file.prefix == PrefixNone && len(s.messages) > 1 {
-			return ErrNoMessage
-		}
-		return nil
-	}
-	file.message = s.messages[0].parent.resolve(l.Message)
-	if file.message == nil || file.message.kind != protoreflect.MessageKind {
-		var names []string
-		for _, m := range s.messages {
-			names = append(names, m.name)
-		}
-		return fmt.Errorf("message %.100q is not in the file, which has %.300s", l.Message, strings.Join(names, ", "))
-	}
-	return nil
+	return err
 }
 
 // addProtobuf adds a file after its imports. It looks for those where its importers do, then beside
@@ -198,18 +182,18 @@ func (l *fileLoader) addProtobuf(path string, from source, inherited []string) e
 	if len(l.seen) > 1+referencesMax {
 		return fmt.Errorf("more than %d imports", referencesMax)
 	}
-	parsed, err := (&protobufSchema{elementsMax: l.limits.protoElements}).parseFile(from)
+	parsed, err := (&protoParser{elementsMax: l.limits.protoElements}).parse(from)
 	if err != nil {
 		return fmt.Errorf("invalid protobuf schema: %.300s", err.Error())
 	}
 
 	dir := filepath.Dir(path)
 	roots := append(slices.Clone(inherited), dir)
-	packageDir := filepath.FromSlash("/" + strings.ReplaceAll(parsed.GetPackage(), ".", "/"))
+	packageDir := filepath.FromSlash("/" + strings.ReplaceAll(parsed.FileDescriptorProto().GetPackage(), ".", "/"))
 	if root, ok := strings.CutSuffix(dir, packageDir); ok {
 		roots = append(roots, root+string(filepath.Separator))
 	}
-	for _, name := range parsed.Dependency {
+	for _, name := range parsed.FileDescriptorProto().Dependency {
 		if err := l.addImport(name, roots); err != nil {
 			return err
 		}
@@ -234,24 +218,8 @@ func (l *fileLoader) addImport(name string, roots []string) error {
 		}
 	}
 
-	builtin := strings.HasPrefix(name, "google/protobuf/") || strings.HasPrefix(name, "google/type/") || strings.HasPrefix(name, "confluent/")
-	if !builtin && !slices.Contains(l.missing, name) {
+	if !isBuiltin(name) && !slices.Contains(l.missing, name) {
 		l.missing = append(l.missing, name)
-	}
-	return nil
-}
-
-// undefinedField returns a field within t whose type is not defined, or nil.
-func (t *protoType) undefinedField() *protoField {
-	for _, f := range t.fields {
-		if f.kind == 0 {
-			return f
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(t.members)) {
-		if f := t.members[name].undefinedField(); f != nil {
-			return f
-		}
 	}
 	return nil
 }
