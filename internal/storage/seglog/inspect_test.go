@@ -231,11 +231,11 @@ func TestInspectReportsCorruptHeaders(t *testing.T) {
 		first := raftid.Index(2 + 8*k)
 		at := positionOf(first, s.entries)
 		f := got.Findings[0]
-		if len(got.Findings) != 1 || f.Index != first || f.Offset != at.offset || f.LostEntries != int64(25-first) {
+		if len(got.Findings) != 1 || f.Index != first || f.Offset != at.offset || got.Next != 25 {
 			t.Errorf("segment %d: %+v", k, got.Findings)
 		}
-		if lost := int64(end.offset - at.offset); f.LostOffsets != lost && (k < 2 || f.LostOffsets < lost-4) {
-			t.Errorf("segment %d: finding = %+v, want %d lost offsets", k, f, lost)
+		if got.NextOffset != end.offset && (k < 2 || got.NextOffset < end.offset-4) {
+			t.Errorf("segment %d: next offset = %d, want %d", k, got.NextOffset, end.offset)
 		}
 		if i := got.Segments[k]; i != (SegmentInfo{First: first, FirstOffset: -1, NextOffset: -1, MaxTimestamp: -1}) {
 			t.Errorf("segment %d: %+v", k, i)
@@ -248,11 +248,11 @@ func TestInspectReportsMissingFiles(t *testing.T) {
 	end := positionOf(25, s.entries)
 	at := positionOf(10, s.entries)
 	got := s.with(t, storedNames[1]+logSuffix, nil).inspected(t, OpenOptions{RecoveryPoint: s.point})
-	if f := got.Findings[0]; len(got.Findings) != 1 || f.Index != 10 || f.Offset != at.offset || f.LostOffsets != int64(end.offset-at.offset) {
+	if f := got.Findings[0]; len(got.Findings) != 1 || f.Index != 10 || f.Offset != at.offset || got.NextOffset != end.offset {
 		t.Errorf("second segment: %+v", got.Findings)
 	}
 	got = s.with(t, s.last+logSuffix, nil).inspected(t, OpenOptions{RecoveryPoint: s.point})
-	if f := got.Findings[0]; len(got.Findings) != 1 || f.Index != 18 || f.LostEntries != 7 || f.LostOffsets != 0 {
+	if f := got.Findings[0]; len(got.Findings) != 1 || f.Index != 18 || got.Next != 25 || f.Offset >= 0 && got.NextOffset > f.Offset {
 		t.Errorf("last segment: %+v", got.Findings)
 	}
 	got = s.with(t, storedNames[0]+logSuffix, nil).inspected(t, OpenOptions{RecoveryPoint: RecoveryPoint{Index: 18, Segment: 2, Position: 200}})
@@ -264,7 +264,7 @@ func TestInspectReportsMissingFiles(t *testing.T) {
 		t.Errorf("invalid name and missing From segment: %+v", got.Findings)
 	}
 	got = s.inspected(t, OpenOptions{RecoveryPoint: RecoveryPoint{Index: 20, Segment: 18, Position: 111}})
-	if f := got.Findings[0]; len(got.Findings) != 1 || f.Index != 20 || f.LostEntries != 5 {
+	if f := got.Findings[0]; len(got.Findings) != 1 || f.Index != 20 || got.Next != 25 {
 		t.Errorf("recovery point inside an entry: %+v", got.Findings)
 	}
 	empty := newDisk(t)
