@@ -77,9 +77,6 @@ func selectionFlags(cmd *cobra.Command, to *selection) (read func() error) {
 		if !spec.Empty() {
 			to.filter, err = recordfilter.New(spec, to.decoder)
 		}
-		if warning := to.filter.Warning(); warning != nil {
-			cmdutil.EnvOf(cmd).Reporter().Printf("warning: %v", warning)
-		}
 		return err
 	}
 }

@@ -56,9 +56,6 @@ func searchRecords(c *call) (any, error) {
 	if err != nil {
 		return nil, searchError(err)
 	}
-	if !c.query.Has("cursor") {
-		page.Skipped = errors.Join(q.Filter.Warning(), page.Skipped)
-	}
 
 	var cursor *string
 	if page.Cursor != "" {

@@ -371,13 +371,12 @@ func TestSearchIgnoresCaseWhereTheTopicOrTheCallerDoes(t *testing.T) {
 		t.Errorf("the match has the idempotency key %q", found.Records[0].IdempotencyKey)
 	}
 	c.wantMatches(t, topic, "header=idempotency-key=PAY-1", "", "")
-	c.wantMatches(t, topic, "field=amount=>400", "", "", `to compare, write "amount>=400"`)
 	c.wantMatches(t, topic, "field=html=<b>", "", "")
 	c.wantMatches(t, topic, "header=idempotency-key=PAY-1&text=paid&ignore_case=true", "", "Paid")
 	if got := c.do(t, "GET", "/v1/topics/"+topic+"/search/download?text=paid&ignore_case=true", ""); !bytes.Contains(got.body, []byte(`"Paid"`)) {
 		t.Errorf("download = %s, want the record", got.body)
 	}
-	for _, query := range []string{"ignore_case=maybe", "field=amount>=lots"} {
+	for _, query := range []string{"ignore_case=maybe", "field=amount>=lots", "field=amount=>400"} {
 		c.do(t, "GET", searchPath(topic, query, ""), "").want(t, http.StatusBadRequest, nil)
 	}
 }

@@ -29,8 +29,8 @@ func TestComparisons(t *testing.T) {
 		{"a>=2026-01-31T15:04", []string{`"2026-01-31T15:04:00Z"`}, []string{`"2026-01-31T15:03:59Z"`}, nil},
 		{"a<08:30", []string{`"08:05:00.25"`}, []string{`"08:30:00"`}, []string{`"2026-01-31T08:00:00Z"`}},
 
-		// These had a meaning before there were comparisons.
-		{"a=>5", []string{`">5"`}, []string{`6`}, nil},
+		// These are no comparisons.
+		{`a=">5"`, []string{`">5"`}, []string{`6`}, nil},
 		{"a=b>=5", []string{`"b>=5"`}, []string{`5`, `6`}, nil},
 		{"a.b>c=5", []string{`{"b>c":5}`}, []string{`{"b":6}`}, nil},
 		{"a.b=c=5", []string{`{"b=c":5.0}`, `{"b":"c=5"}`}, []string{`{"b":5}`}, nil},

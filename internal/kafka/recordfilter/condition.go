@@ -2,7 +2,7 @@ package recordfilter
 
 import (
 	"errors"
-	"fmt"
+	"regexp"
 	"strings"
 )
 
@@ -29,6 +29,9 @@ type condition struct {
 	moment moment // the operand of a comparison, unless that is a number
 }
 
+// reversedComparison matches what follows the equals sign in amount=>400.
+var reversedComparison = regexp.MustCompile(`^[<>]-?\d`)
+
 // parseCondition also rejects the habits of other query languages, which would silently match
 // nothing. JSON allows such names, but they are far rarer than these mistakes.
 func parseCondition(text string) (condition, error) {
@@ -43,6 +46,8 @@ func parseCondition(text string) (condition, error) {
 		return condition{}, errors.New("PATH takes no array index: items.id=7 matches any element of items")
 	case strings.HasPrefix(value, "=") || strings.ContainsAny(path[len(path)-1:], "!<> "):
 		return condition{}, errors.New("the only operators are =, <, <=, > and >=, without spaces; put a VALUE that begins with = in double quotes")
+	case operator == "=" && reversedComparison.MatchString(value):
+		return condition{}, errors.New("a comparison is written <= or >=; put a VALUE that begins with < or > in double quotes")
 	case operator == "=":
 		return condition{pattern: text, operand: newOperand(text[strings.LastIndexByte(text, '=')+1:])}, nil
 	}
@@ -55,26 +60,6 @@ func parseCondition(text string) (condition, error) {
 			"or a time such as 2026-01-31T15:04:05Z")
 	}
 	return c, nil
-}
-
-// Warning returns an error for the first field condition that is valid but probably mistyped, or nil.
-// Release 0.3.0 reads amount=>400 as equality with the text ">400", so it cannot be rejected.
-func (f *Filter) Warning() error {
-	if f == nil {
-		return nil
-	}
-
-	for _, text := range f.spec.Fields {
-		path, operator, value := splitCondition(text)
-		if operator != "=" || !strings.HasPrefix(value, "<") && !strings.HasPrefix(value, ">") {
-			continue
-		}
-		meant := path + value[:1] + "=" + value[1:]
-		if _, err := parseCondition(meant); err == nil {
-			return fmt.Errorf("the condition %.200q looks for the text %.100q; to compare, write %.200q", text, value, meant)
-		}
-	}
-	return nil
 }
 
 // splitCondition returns an empty operator if there is none. An equals sign takes precedence, so

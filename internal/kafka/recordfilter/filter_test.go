@@ -85,6 +85,7 @@ func TestInvalidSpecsAreRejected(t *testing.T) {
 		"with a name":    {{Fields: []string{".customer.id=7"}}, {Fields: []string{"$.customer.id=7"}}},
 		"array index":    {{Fields: []string{"items[0].id=7"}}, {Fields: []string{"items[].id=7"}}, {Fields: []string{"$[*].id=7"}}},
 		"only operator":  {{Fields: []string{"id==7"}}, {Fields: []string{"id!=7"}}, {Fields: []string{"id<>7"}}, {Fields: []string{"id = 7"}}, {Fields: []string{"id >= 7"}}},
+		"<= or >=":       {{Fields: []string{"id=>7"}}, {Fields: []string{"id=<-7"}}, {Fields: []string{"at=>2026-01-31"}}},
 		"needs a number": {{Fields: []string{"id>"}}, {Fields: []string{"id>=abc"}}, {Fields: []string{"id<1,000"}}, {Fields: []string{"at<01/02/2026"}}, {Fields: []string{"at<2026-02-30"}}},
 	} {
 		for i, spec := range specs {
