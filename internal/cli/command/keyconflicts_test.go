@@ -2,7 +2,6 @@ package command
 
 import (
 	"path/filepath"
-	"regexp"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -12,12 +11,7 @@ import (
 
 func TestKeyConflicts(t *testing.T) {
 	withBroker(t, filepath.Join(t.TempDir(), "data"), func(_ *rawclient.Client, addr string) {
-		want := func(line string, code int, pattern string) {
-			t.Helper()
-			if got := runAt(t, addr, line); got.code != code || !regexp.MustCompile(pattern).MatchString(got.out+got.err) {
-				t.Errorf("%s: %+v, want exit code %d and %s", line, got, code, pattern)
-			}
-		}
+		want := transactionTest{t, addr}.want
 		want("key conflicts t", exitFailure, "does not exist")
 		want("topic create t --partitions 1 --config dedup.by=key --config dedup.conflict=dead-letter", 0, "created")
 		want("key conflicts t", 0, "no conflicts")

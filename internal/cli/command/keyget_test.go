@@ -2,7 +2,6 @@ package command
 
 import (
 	"path/filepath"
-	"regexp"
 	"testing"
 	"time"
 
@@ -13,12 +12,7 @@ import (
 
 func TestKeyGet(t *testing.T) {
 	withBroker(t, filepath.Join(t.TempDir(), "data"), func(_ *rawclient.Client, addr string) {
-		want := func(line string, code int, pattern string) {
-			t.Helper()
-			if got := runAt(t, addr, line); got.code != code || !regexp.MustCompile(pattern).MatchString(got.out+got.err) {
-				t.Errorf("%s: %+v, want exit code %d and %s", line, got, code, pattern)
-			}
-		}
+		want := transactionTest{t, addr}.want
 		want("key get t a", exitFailure, "does not exist")
 		want("topic create t --partitions 1 --config retention.ms=-1", 0, "created")
 		want("key get t a", exitFailure, "has dedup.by=none")

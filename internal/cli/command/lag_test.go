@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
-	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -25,7 +24,7 @@ var offsetGapWriters = map[string]func(t transactionTest, value string){
 		t.must(producer.EndTransaction(t.Context(), kgo.TryCommit))
 		t.begin(producer, "aborted")
 		t.must(producer.EndTransaction(t.Context(), kgo.TryAbort))
-		t.awaitSuccess("transaction describe p", func(out string) bool { return strings.Contains(out, "CompleteAbort") })
+		t.await("transaction describe p", "CompleteAbort")
 	},
 	"duplicates": func(t transactionTest, value string) {
 		t.want("topic alter t --config dedup.by=key", 0, "")

@@ -30,25 +30,7 @@ func TestConsumeEndsBehindCompactedAbortedRecords(t *testing.T) {
 		begin("open", 40_000)
 		x.must(aborted.EndTransaction(t.Context(), kgo.TryAbort))
 
-		x.awaitSuccess("consume t -e --isolation-level read_uncommitted -f %k", func(out string) bool { return !strings.Contains(out, "aborted") })
+		x.await("consume t -e --isolation-level read_uncommitted -f %k", "!aborted")
 		x.want("consume t -e --isolation-level read_committed -f %k,", 0, "an open transaction holds.*\ncommitted,$")
 	}, append(smallSegments, "log.cleaner.backoff.ms=100")...)
-}
-
-// awaitSuccess repeats a command until it exits with 0 and its output is accepted.
-func (t transactionTest) awaitSuccess(line string, accept func(out string) bool) {
-	t.Helper()
-	hung := time.After(2 * time.Minute)
-	for {
-		got := runAt(t.T, t.addr, line)
-		if got.code == 0 && accept(got.out) {
-			return
-		}
-
-		select {
-		case <-hung:
-			t.Fatalf("%s: still %+v", line, got)
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
 }

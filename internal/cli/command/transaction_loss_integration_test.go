@@ -16,7 +16,7 @@ func TestConsumeSavesTheCommittedRecordsOfAReadOnlyPartition(t *testing.T) {
 	corruptRecord(t, dir, "open-4.")
 	withBroker(t, dir, func(_ *rawclient.Client, addr string) {
 		x := transactionTest{t, addr}
-		x.awaitSuccess("consume t -o beginning -c 1 --isolation-level read_uncommitted", func(out string) bool { return out != "" })
+		x.await("consume t -o beginning -c 1 --isolation-level read_uncommitted", "(?s).")
 
 		const save = "consume t -e -f %k"
 		got := runAt(t, addr, save)

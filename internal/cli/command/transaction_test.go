@@ -24,6 +24,12 @@ func (t transactionTest) want(line string, code int, pattern string) {
 	}
 }
 
+// await repeats a command line until it succeeds, and its output fits a pattern of matchAll.
+func (t transactionTest) await(line, pattern string) {
+	t.Helper()
+	mirrorTest{t.T}.await(line+" -b "+t.addr, 0, pattern)
+}
+
 func (t transactionTest) must(err error) {
 	t.Helper()
 	if err != nil {
@@ -90,7 +96,7 @@ func (t transactionTest) checkHarmlessAborts(b *kgo.Client) {
 	}
 
 	// EndTxn responds before the markers are written, and until then the state is PrepareCommit.
-	t.awaitSuccess("transaction describe b", func(out string) bool { return strings.Contains(out, "CompleteCommit") })
+	t.await("transaction describe b", "CompleteCommit")
 	t.want("transaction abort b --yes", 0, "no transaction to abort; nothing was changed")
 }
 
