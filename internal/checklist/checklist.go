@@ -43,7 +43,7 @@ var checks = []struct {
 	{"earlier-defaults", checkEarlierDefaults},
 }
 
-// retiredCheck is the name of a check that release 0.5.0 had, which scripts may still skip.
+// retiredCheck no longer exists, but the manual of the last release lets scripts skip it.
 const retiredCheck = "auto-create"
 
 // The values of Result.Status.

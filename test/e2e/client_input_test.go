@@ -40,12 +40,9 @@ func TestProduceFilesAsPeopleSaveThem(t *testing.T) {
 			`a=1/1z=till,a=2;7={"b": 40.00,"a":1}/18;`, ""},
 		{"seconds", "--json", `{"payload":"1","ts":1769817600}`, "=1/1;", "milliseconds, not seconds"},
 		{"header row", "-K , --from-line 2", "id amount\na,1\n", "a=1/1;", ""},
-		{"UTF-16 without a BOM", "", utf16LE("a:1\r\nb:2\r\n"), "", "UTF-16"},
-		{"CR line ends", "-K :", "a:1\rb:2\r", "", `-D '\r'`},
 		{"invalid last line", "-K :", "a:1\n\ntotal 1\n", "", `line 3: missing key separator ":"; nothing was sent`},
 		{"microseconds", "--json", `{"payload":"1"}` + "\n" + `{"payload":"2","ts":1769817600000000}`, "", "line 2: ts 1769817600000000 is out of range"},
 		{"next year", "--json", `{"payload":"1"}` + "\n" + fmt.Sprintf(`{"payload":"2","ts":%d}`, future), "", "message.timestamp.after.max.ms"},
-		{"quoted CSV", "-K ,", `"a, b",1`, `"a= b",1/5;`, "-K does not parse CSV"},
 		{"start past the end", "--from-line 4", "a\nb", "", "the input has only 2 lines"},
 	} {
 		topic := newTopic(t, c, 1).Name

@@ -46,13 +46,14 @@ func Read(r io.Reader) (Value, error) {
 // ReadLines is like Read for a file with at least one secret, each on a line of its own. It skips
 // blank lines.
 func ReadLines(r io.Reader) ([]Value, error) {
-	data, err := io.ReadAll(io.LimitReader(textfile.NewReader(r), FileBytesMax+1))
+	data, err := textfile.ReadAll(r, FileBytesMax)
+	if err == nil {
+		data, err = textfile.Decode(data)
+	}
 	if err != nil {
 		return nil, err
 	}
-	if len(data) > FileBytesMax {
-		return nil, fmt.Errorf("file is above the limit of %d bytes", FileBytesMax)
-	}
+
 	var lines []Value
 	for line := range strings.FieldsFuncSeq(string(data), func(c rune) bool { return c == '\n' || c == '\r' }) {
 		if strings.TrimSpace(line) != "" {

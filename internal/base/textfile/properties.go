@@ -1,16 +1,12 @@
 package textfile
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
-	"unicode"
 	"unicode/utf16"
-	"unicode/utf8"
 )
 
 // Property is one assignment in a properties file.
@@ -27,17 +23,18 @@ type Property struct {
 // blanks are the whitespace characters of a properties file.
 const blanks = " \t\f"
 
-// ParseProperties parses a file in the syntax of java.util.Properties, after Decode. A file that is
-// not valid UTF-8 is read as ISO 8859-1, Java's encoding for it.
+// ParseProperties parses a file in the syntax of java.util.Properties, after Decode. The assignments
+// are returned in file order, including those that repeat a name: in Java the last one wins. An
+// error begins with the line number.
 //
-// The assignments are returned in file order, including those that repeat a name: in Java the last
-// one wins. An error wraps ErrEncoding, or begins with the line number.
+// github.com/magiconair/properties cannot replace this parser. It cuts a value that is continued
+// after CRLF, turns an escaped surrogate pair into U+FFFD, and does not give an assignment's line.
 func ParseProperties(data []byte) ([]Property, error) {
 	data, err := Decode(data)
 	if err != nil {
 		return nil, err
 	}
-	lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(toUTF8(data)), "\n")
+	lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(data)), "\n")
 	var properties []Property
 	var logical strings.Builder // the assignment, without its line continuations
 	var first int
@@ -66,18 +63,6 @@ func ParseProperties(data []byte) ([]Property, error) {
 		logical.Reset()
 	}
 	return properties, nil
-}
-
-// toUTF8 returns data if it is valid UTF-8, and converts it from ISO 8859-1 otherwise.
-func toUTF8(data []byte) string {
-	if utf8.Valid(data) {
-		return string(data)
-	}
-	var text strings.Builder
-	for _, b := range data {
-		text.WriteRune(rune(b))
-	}
-	return text.String()
 }
 
 // parseAssignment splits line at the first unescaped "=", ":" or whitespace.
@@ -119,9 +104,13 @@ func unescape(text string) (string, error) {
 			return out.String(), nil
 		}
 		if rest[0] == 'u' {
-			c, size, err := unicodeEscape(text[len(plain):])
-			if err != nil {
-				return "", err
+			// The errors quote nothing, because text may be a password.
+			c, size := UnicodeEscape(text[len(plain):])
+			if size == 0 {
+				return "", errors.New(`invalid escape: \u needs four hexadecimal digits; write \\ for a backslash`)
+			}
+			if utf16.IsSurrogate(c) {
+				return "", errors.New(`unpaired surrogate in a \u escape`)
 			}
 			out.WriteRune(c)
 			text = text[len(plain)+size:]
@@ -136,42 +125,12 @@ func unescape(text string) (string, error) {
 	}
 }
 
-// unicodeEscape parses the \uXXXX at the start of text, or two that form a surrogate pair. Its
-// errors quote nothing, because text may be a password.
-func unicodeEscape(text string) (c rune, size int, err error) {
-	const length = len(`\uXXXX`)
-	unit := func(text string) (rune, bool) {
-		if len(text) < length || !strings.HasPrefix(text, `\u`) {
-			return 0, false
-		}
-		n, err := strconv.ParseUint(text[2:length], 16, 16)
-		return rune(n), err == nil
+// CheckName rejects the name of a YAML or JSON file, which would be misread as properties or TOML.
+// formats names those that the caller reads.
+func CheckName(name, formats string) error {
+	format := map[string]string{".yaml": "YAML", ".yml": "YAML", ".json": "JSON"}[strings.ToLower(filepath.Ext(name))]
+	if format != "" {
+		return fmt.Errorf("%s: %s is not supported; use %s", name, format, formats)
 	}
-	c, ok := unit(text)
-	switch {
-	case !ok:
-		return 0, 0, errors.New(`invalid escape: \u needs four hexadecimal digits; write \\ for a backslash`)
-	case !utf16.IsSurrogate(c):
-		return c, length, nil
-	}
-	second, _ := unit(text[length:])
-	if c = utf16.DecodeRune(c, second); c == unicode.ReplacementChar {
-		return 0, 0, errors.New(`unpaired surrogate in a \u escape`)
-	}
-	return c, 2 * length, nil
-}
-
-// yamlStructure matches the start of a YAML document, or a key with indented lines below it.
-var yamlStructure = regexp.MustCompile(`(?m)^---\s*$|^[\w.-]+:[ \r]*\n +\S`)
-
-// OtherFormat returns "JSON" or "YAML" if a file's name or content suggests that format, and ""
-// otherwise. It is only a hint for messages, because flat YAML is also a valid properties file.
-func OtherFormat(name string, content []byte) string {
-	switch extension := strings.ToLower(filepath.Ext(name)); {
-	case extension == ".json" || bytes.HasPrefix(bytes.TrimSpace(content), []byte("{")):
-		return "JSON"
-	case extension == ".yaml" || extension == ".yml" || extension != ".properties" && yamlStructure.Match(content):
-		return "YAML"
-	}
-	return ""
+	return nil
 }

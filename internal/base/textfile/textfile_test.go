@@ -25,9 +25,9 @@ func be(text string) string { return encode(text, binary.BigEndian) }
 func TestReaderDecodesHoweverTheInputIsSplit(t *testing.T) {
 	text := "invoice-1:40 € 😀 \uFFFD\r\n上:2\n"
 	long := strings.Repeat(text, 2000)
-	cases := map[string]string{BOM + text: text, BOM: "", le(BOM + long): long, be(BOM + text): text, le(BOM): ""}
+	cases := map[string]string{BOM + text: text, BOM: "", BOM + long: long, le(BOM + long): long, be(BOM + text): text, le(BOM): ""}
 	for _, same := range []string{"", "a", text, "a\n" + BOM + "b\n", "\xef\xbb", "\xff\n", "caf\xe9\n", "a\x00b\n",
-		"k:\x00\nl:\x00\n", "\x00\x00\x00\x00\x01a\x00\n"} {
+		"\x1f\x8b\x08", le("a\n"), "\uFFFD\xff"} {
 		cases[same] = same
 	}
 	for in, want := range cases {
@@ -41,18 +41,21 @@ func TestReaderDecodesHoweverTheInputIsSplit(t *testing.T) {
 
 func TestDecodeRejectsWhatItCannotConvertExactly(t *testing.T) {
 	for in, want := range map[string]string{
-		le("a\n"):                       "UTF-16 without",
-		le("invoice-1:40.00\r\n"):       "UTF-16 without",
-		be("invoice-1:40.00"):           "UTF-16 without",
-		le("счёт:сорок\n"):              "UTF-16 without",
-		be("发票:四十元整\n"):                 "UTF-16 without",
-		le(BOM+"a") + "b":               "UTF-16 (the last",
-		le(BOM+"a") + "\x00\xd8":        "UTF-16 (the last",
-		le(BOM) + "\x00\xd8a\x00":       "UTF-16 (unpaired",
-		"\xff\xfe\x00\x00a\x00\x00\x00": "UTF-32",
+		"a\n\nZ\xfcrich":                          "line 3: invalid UTF-8",
+		BOM + "a\n\xff":                           "line 2: invalid UTF-8",
+		le("a=1\r\n"):                             "line 1: invalid UTF-8 or a NUL",
+		"\xff\xfe\x00\x00a\x00\x00\x00":           "line 1: invalid UTF-8 or a NUL", // UTF-32
+		le(BOM+"a\n") + "b":                       "line 2: invalid UTF-16",
+		le(BOM+"a") + "\x00\xd8":                  "line 1: invalid UTF-16",
+		be(BOM+"\uFFFD") + "\xdc\x00" + be("a\n"): "line 1: invalid UTF-16",
+		le(BOM+strings.Repeat("😀\n", 5000)) + "\x00\xd8a\x00": "line 5001: invalid UTF-16",
 	} {
 		if _, err := Decode([]byte(in)); !errors.Is(err, ErrEncoding) || !strings.Contains(err.Error(), want) {
-			t.Errorf("Decode(%q): error = %v, want %q", in, err, want)
+			t.Errorf("Decode(%.40q): error = %v, want %q", in, err, want)
+		}
+		_, err := io.ReadAll(NewReader(iotest.HalfReader(strings.NewReader(in))))
+		if strings.HasSuffix(want, "UTF-16") && (err == nil || !strings.Contains(err.Error(), want)) {
+			t.Errorf("reading %.40q: error = %v, want %q", in, err, want)
 		}
 	}
 }
@@ -89,7 +92,7 @@ func TestParseProperties(t *testing.T) {
 		"a=1\\\n\nb=2\\":                   {{"a", "1", 1}, {"b", "2", 3}},
 		`a\ b\=\:=\t\n\f\r\z\é\ `:          {{"a b=:", "\t\n\f\rzé ", 1}},
 		`\u0061=\u20aC\ud83d\ude00`:        {{"a", "€😀", 1}},
-		"a=caf\xe9":                        {{"a", "café", 1}},
+		BOM + "a=1\n" + BOM + "b=2":        {{"a", "1", 1}, {"b", "2", 2}},
 		BOM + "a=é":                        {{"a", "é", 1}},
 		le(BOM + "#\r\na=é\r\n"):           {{"a", "é", 2}},
 	} {
@@ -101,7 +104,7 @@ func TestParseProperties(t *testing.T) {
 		"a=1\nb=C:\\users": "line 2: invalid escape",
 		`a=\u12`:           "line 1: invalid escape",
 		`a=\ud83d!`:        "line 1: unpaired surrogate",
-		le("a=1\r\n"):      "UTF-16",
+		"a=1\nb=caf\xe9":   "line 2: invalid UTF-8",
 	} {
 		if _, err := ParseProperties([]byte(in)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("ParseProperties(%q): error = %v, want %q", in, err, want)

@@ -8,8 +8,7 @@
 //     plus the key in upper case, with _ for each dot and hyphen.
 //  2. An unknown key or a value of the wrong type is an error that names the source and the key,
 //     and suggests the closest known key. Of what is meant for Kafka, properties that affect
-//     neither data nor security, invalid properties of share groups and KAFKA_* variables are
-//     ignored with a warning.
+//     neither data nor security and KAFKA_* variables are ignored with a warning.
 //  3. A source overrides lower sources for the same setting, even if they use another time unit.
 //  4. No error or warning contains the value of a setting that may be a secret.
 //
@@ -93,7 +92,6 @@ func Load(flags *pflag.FlagSet, environment []string, readFile func(name string)
 	c.applyDefaults()
 	if c.properties != nil {
 		c.addPrincipalRules()
-		c.dropInvalidShareProperties()
 	}
 	if err := c.checkEmptyVariables(); err != nil {
 		return nil, err
@@ -151,7 +149,7 @@ func (c *Config) IsSet(flag string) bool {
 	return ok
 }
 
-// Settings returns the configured broker settings by name.
+// Settings returns the configured broker settings by name, and validates them together.
 func (c *Config) Settings() (map[string]string, error) {
 	var assignments []string
 	for key, t := range c.entries {
@@ -159,11 +157,7 @@ func (c *Config) Settings() (map[string]string, error) {
 			assignments = append(assignments, name+"="+t.value)
 		}
 	}
-	return parseSettings(assignments)
-}
 
-// parseSettings validates NAME=VALUE assignments one by one and together.
-func parseSettings(assignments []string) (map[string]string, error) {
 	given, err := settings.ParseMap(assignments)
 	if err != nil {
 		return nil, err

@@ -15,12 +15,11 @@ import (
 	"github.com/pelletier/go-toml/v2"
 
 	"github.com/oncemq/oncemq/internal/base/secret"
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/textfile"
 )
 
 // file returns the values in the configuration file, or nil if there is none. The flag names the
-// file, or else the environment variable does.
+// file, or else the environment variable does. The file's extension selects its format.
 func (c *Config) file(command, variables layer, read func(string) ([]byte, error)) (layer, error) {
 	named, ok := command[FileFlag]
 	if !ok {
@@ -36,34 +35,24 @@ func (c *Config) file(command, variables layer, read func(string) ([]byte, error
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", named.source, err)
 	}
-	if content, err = textfile.Decode(content); err != nil {
-		return nil, fmt.Errorf("%s: %w", named.value, err)
+	if err := textfile.CheckName(named.value, "TOML or Kafka's server.properties"); err != nil {
+		return nil, err
 	}
-	l, err := c.parseFile(named.value, content, func(key string) bool {
+
+	if !strings.EqualFold(filepath.Ext(named.value), ".properties") {
+		return c.parseTOML(named.value, content)
+	}
+	return c.parseProperties(named.value, content, func(key string) bool {
 		return command[key] != entry{} || variables[key] != entry{}
 	})
-	if format := textfile.OtherFormat(named.value, content); err != nil && format != "" {
-		return nil, fmt.Errorf("%s: %s is not supported; use TOML or Kafka's server.properties", named.value, format)
-	}
-	return l, err
 }
 
-// parseFile reads a valid TOML configuration as such, whatever its name. Otherwise the extension
-// decides the format, or failing that the content. overridden reports whether a higher source sets
-// a key.
-func (c *Config) parseFile(name string, content []byte, overridden func(key string) bool) (layer, error) {
-	l, tomlErr := c.parseTOML(name, content)
-	if tomlErr == nil {
-		return l, nil
-	}
+// parseProperties returns the values in a file in Kafka's format. overridden reports whether a higher
+// source sets a key.
+func (c *Config) parseProperties(name string, content []byte, overridden func(key string) bool) (layer, error) {
 	assignments, err := textfile.ParseProperties(content)
-	switch extension := strings.ToLower(filepath.Ext(name)); {
-	case extension == ".properties" && err != nil:
+	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
-	case extension != ".properties" && !looksLikeKafka(assignments):
-		return nil, tomlErr
-	case extension == ".toml":
-		return nil, fmt.Errorf("%w; if this file is in Kafka's format, give it the extension .properties", tomlErr)
 	}
 	for _, a := range assignments {
 		if a.Warning != "" {
@@ -75,24 +64,13 @@ func (c *Config) parseFile(name string, content []byte, overridden func(key stri
 	return c.mapProperties(overridden)
 }
 
-// looksLikeKafka reports whether a file names one of Kafka's broker settings, and has neither the
-// table headers nor the quoted values of TOML.
-func looksLikeKafka(assignments []textfile.Property) bool {
-	isTOML := func(p textfile.Property) bool {
-		return strings.HasPrefix(p.Name, "[") || isQuoted(p.Value)
-	}
-	isSetting := func(p textfile.Property) bool {
-		_, err := settings.Broker(p.Name)
-		return err == nil
-	}
-	return !slices.ContainsFunc(assignments, isTOML) && slices.ContainsFunc(assignments, isSetting)
-}
-
 // parseTOML returns the values in a TOML file.
 func (c *Config) parseTOML(file string, content []byte) (layer, error) {
-	if !bytes.Contains(content, []byte("\n")) {
-		content = bytes.ReplaceAll(content, []byte("\r"), []byte("\n")) // lines that end in CR alone
+	content, err := textfile.Decode(content)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
 	}
+
 	var table map[string]any
 	if err := toml.Unmarshal(content, &table); err != nil {
 		if at, ok := errors.AsType[*toml.DecodeError](err); ok {
@@ -117,7 +95,8 @@ func syntaxHint(err error, content []byte, line int) string {
 	case strings.Contains(err.Error(), "already"):
 		return ` (set each key once, and quote a name that extends another, as in "max.connections.per.ip")`
 	case unquotedValue.Match(text):
-		return ` (a value other than an integer, true or false needs straight quotes, as in "7d")`
+		return ` (a value other than a number, true or false needs straight quotes, as in "7d"; ` +
+			`if this file is in Kafka's format, give it the extension .properties)`
 	}
 	return ""
 }
@@ -179,7 +158,8 @@ func (c *Config) misplacedKeyError(file, key string) error {
 	case flag != "":
 		return fmt.Errorf("%s: unknown key %s: use %s, above [broker]", file, key, flag)
 	case c.isKey(settingsPrefix + key):
-		return fmt.Errorf("%s: unknown key %s: did you mean %s? A broker setting belongs below [broker]", file, key, settingsPrefix+key)
+		return fmt.Errorf("%s: unknown key %s: did you mean %s? A broker setting belongs below [broker], "+
+			"unless the file has the extension .properties", file, key, settingsPrefix+key)
 	}
 	return unknownKeyError(file, key, c.keys())
 }
@@ -200,6 +180,10 @@ func (c *Config) flagText(key string, value any) (text, wantType string) {
 		if kind == "int32" || kind == "setting" {
 			return strconv.FormatInt(v, 10), ""
 		}
+	case float64:
+		if kind == "setting" {
+			return strconv.FormatFloat(v, 'f', -1, 64), ""
+		}
 	case bool:
 		if kind == "bool" || kind == "setting" {
 			return strconv.FormatBool(v), ""
@@ -211,7 +195,7 @@ func (c *Config) flagText(key string, value any) (text, wantType string) {
 	}
 	return "", map[string]string{
 		"string": "a string", "bool": "true or false", "stringSlice": "an array of strings",
-		"int32": "an integer", "setting": "an integer, a boolean or a string",
+		"int32": "an integer", "setting": "a number, a boolean or a string",
 	}[kind]
 }
 

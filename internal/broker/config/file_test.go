@@ -51,12 +51,11 @@ func TestFileIsReadAsEditorsSaveIt(t *testing.T) {
 	const toml = "listen = 'a:1'\ndata = '/données'\n\n[broker]\nlog.retention.ms = '7d'\nlog.segment.bytes = '1GiB'\nmessage.max.bytes = '4MB'\n"
 	const kafka = "listeners = PLAINTEXT://a:1 \nlog.dirs: /données\n\nlog.retention.ms=7d\nlog.segment.bytes=1GiB\nmessage.max.bytes=4MB\n"
 	for name, text := range map[string]string{
-		"f.toml": toml, "f": toml, "toml.properties": toml,
-		"server.properties": kafka, "SERVER.PROPERTIES": kafka, "kafka.conf": kafka, "/dev/stdin": kafka,
+		"f.toml": toml, "/dev/stdin": toml, "server.properties": kafka, "SERVER.PROPERTIES": kafka,
 	} {
 		crlf := strings.ReplaceAll(text, "\n", "\r\n")
 		for form, content := range map[string]string{
-			"plain": text, "BOM": "\uFEFF" + text, "CRLF": crlf, "CR": strings.ReplaceAll(text, "\n", "\r"),
+			"plain": text, "BOM": "\uFEFF" + text, "CRLF": crlf, "joined": strings.ReplaceAll(text, "\n", "\n\uFEFF"),
 			"no final newline": strings.TrimSpace(text),
 			"UTF-16LE":         inUTF16("\uFEFF"+crlf, binary.LittleEndian), "UTF-16BE": inUTF16("\uFEFF"+text, binary.BigEndian),
 		} {
@@ -64,8 +63,10 @@ func TestFileIsReadAsEditorsSaveIt(t *testing.T) {
 				t.Errorf("%s, %s: %s, %v, %v, want %s", name, form, got, warnings, err, want)
 			}
 		}
-		if _, _, err := loadFile(t, name, inUTF16(text, binary.LittleEndian), "", ""); err == nil || !strings.Contains(err.Error(), "UTF-16") {
-			t.Errorf("%s in UTF-16 without a BOM: error = %v, want one that names the encoding", name, err)
+		for content, want := range map[string]string{inUTF16(text, binary.LittleEndian): "line 1", strings.ReplaceAll(text, "é", "\xe9"): "line 2"} {
+			if _, _, err := loadFile(t, name, content, "", ""); err == nil || !strings.HasPrefix(err.Error(), name+": "+want+": invalid UTF-8") {
+				t.Errorf("%s with %q: error = %v, want one about the encoding of %s", name, content, err, want)
+			}
 		}
 	}
 }

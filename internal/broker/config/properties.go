@@ -88,17 +88,13 @@ func (p *properties) errorf(name, format string, args ...any) error {
 // list returns the elements of a comma-separated value.
 func (p *properties) list(name string) []string { return splitList(p.values[name]) }
 
-func isQuoted(value string) bool {
-	return strings.HasPrefix(value, `"`) || strings.HasPrefix(value, "'")
-}
-
 // mapProperties converts c.properties to configuration keys. The file may also have the flags'
 // names as keys, since Kafka has no equivalent of some.
 func (c *Config) mapProperties(overridden func(key string) bool) (layer, error) {
 	p, l := c.properties, layer{}
 	names := slices.Sorted(maps.Keys(p.values))
 	for _, name := range names {
-		if isQuoted(p.values[name]) {
+		if value := p.values[name]; strings.HasPrefix(value, `"`) || strings.HasPrefix(value, "'") {
 			return nil, p.errorf(name, "remove the quotes, which a properties file counts as part of the value")
 		}
 	}
@@ -125,8 +121,6 @@ func (c *Config) mapProperties(overridden func(key string) bool) (layer, error) 
 				return nil, fmt.Errorf("%s and %s set the same value; remove one", other.source, name)
 			}
 			l[key] = t
-		case slices.Contains(keys, setting) && shareFamily(name) != "":
-			l[setting] = t // dropInvalidShareProperties validates it
 		case slices.Contains(keys, setting):
 			if err := c.validate(setting, t); err != nil {
 				return nil, err

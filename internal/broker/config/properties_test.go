@@ -3,8 +3,6 @@ package config
 import (
 	"strings"
 	"testing"
-
-	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
 // The assignments in the files that Kafka ships and that container images generate, with a space
@@ -108,6 +106,7 @@ func TestUnsafeKafkaPropertiesAreErrors(t *testing.T) {
 		{"unclean.leader.election.enable=true", "", `must be "false"`},
 		{"log.retention.hour=-1", "", "unknown setting log.retention.hour: did you mean log.retention.hours?"},
 		{"num.partition=3", "", "did you mean num.partitions?"},
+		{"group.share.delivery.count.limit=20", "", `invalid value "20"`},
 		{"num.partitions=0", "", `num.partitions: invalid value "0"`},
 		{`log.dirs=C:\users`, "", "line 2: invalid escape"},
 	} {
@@ -118,49 +117,20 @@ func TestUnsafeKafkaPropertiesAreErrors(t *testing.T) {
 	}
 }
 
-// Release 0.3.0 started with any value of these settings.
-func TestInvalidShareGroupPropertiesAreIgnored(t *testing.T) {
-	const valid = "group.share.max.size=7"
-	for _, c := range []struct{ file, command, want, warning string }{
-		{"group.share.delivery.count.limit=20", "", valid, `invalid value "20"`},
-		{"group.share.max.share.sessions=", "", valid, "group.share.max.share.sessions"},
-		{"errors.deadletterqueue.topic.name.prefix=a/b", "", valid, "errors.deadletterqueue.topic.name.prefix"},
-		{"group.share.partition.max.record.locks=5000", "", valid, "to group.share.max.partition.max.record.locks (4000)"},
-		{"group.share.min.session.timeout.ms=1 group.share.session.timeout.ms=2", "", valid, "must be less than"},
-
-		{"group.share.delivery.count.limit=20", "--set group.share.delivery.count.limit=3", "group.share.delivery.count.limit=3 " + valid, ""},
-		{"group.share.record.lock.duration.ms=1000", "--set group.share.min.record.lock.duration.ms=1000",
-			valid + " group.share.min.record.lock.duration.ms=1000 group.share.record.lock.duration.ms=1000", ""},
-	} {
-		got, warnings, err := loadProperties(t, c.file+" "+valid, c.command)
-		if err != nil || got != c.want {
-			t.Errorf("%s: values = %s, %v, want %s", c.file, got, err, c.want)
-		}
-		if len(warnings) != min(len(c.warning), 1) || !strings.Contains(strings.Join(warnings, ""), c.warning) {
-			t.Errorf("%s: warnings = %q, want one with %q, or none if that is empty", c.file, warnings, c.warning)
-		}
-	}
-}
-
-func TestNoShareGroupPropertyStopsTheBroker(t *testing.T) {
-	for _, s := range settings.Brokers() {
-		if !strings.Contains(s.Name, "share.") && !strings.Contains(s.Name, "deadletterqueue.") {
-			continue
+func TestShareGroupPropertiesAreCheckedAgainstTheirLimits(t *testing.T) {
+	const file = "group.share.record.lock.duration.ms=1000"
+	for limit, valid := range map[string]bool{"1000": true, "2000": false} {
+		flags := flagSet()
+		if err := flags.Parse([]string{"--config", "s.properties", "--set", "group.share.min.record.lock.duration.ms=" + limit}); err != nil {
+			t.Fatal(err)
 		}
 
-		for _, value := range []string{"", "?", "-1", "1", "3", "1500", "9000", "50000", "2147483647"} {
-			flags := flagSet()
-			if err := flags.Parse([]string{"--config", "s.properties"}); err != nil {
-				t.Fatal(err)
-			}
-
-			c, err := Load(flags, nil, func(string) ([]byte, error) { return []byte(s.Name + "=" + value), nil })
-			if err == nil {
-				_, err = c.Settings()
-			}
-			if err != nil {
-				t.Errorf("%s=%s: error = %v, want none", s.Name, value, err)
-			}
+		c, err := Load(flags, nil, func(string) ([]byte, error) { return []byte(file), nil })
+		if err == nil {
+			_, err = c.Settings()
+		}
+		if (err == nil) != valid {
+			t.Errorf("with the minimum %s: error = %v, want valid = %t", limit, err, valid)
 		}
 	}
 }

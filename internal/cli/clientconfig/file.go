@@ -89,6 +89,9 @@ func matchesAny(name string, patterns []string) bool {
 // command. It reads the files that the security properties name, at the paths that resolve returns.
 // Its errors are usage errors that begin with path.
 func Parse(path string, data []byte, resolve func(path string) (string, error)) (_ File, err error) {
+	if err := textfile.CheckName(path, "Kafka's client properties"); err != nil {
+		return File{}, err
+	}
 	parsed, err := textfile.ParseProperties(data)
 	if err != nil {
 		return File{}, fmt.Errorf("%s: %w", path, err)
@@ -124,9 +127,6 @@ func Parse(path string, data []byte, resolve func(path string) (string, error)) 
 	}
 	if ignored = append(ignored, c.Security.Unused...); len(ignored) > 0 {
 		c.Warnings = append(c.Warnings, fmt.Sprintf("%s: ignoring unknown or unused properties: %s", path, strings.Join(ignored, ", ")))
-		if format := textfile.OtherFormat(path, data); format != "" {
-			c.Warnings = append(c.Warnings, fmt.Sprintf("%s: %s is not supported; use Kafka's client properties", path, format))
-		}
 	}
 	if a, ok := c.assignments["bootstrap.servers"]; ok {
 		if c.Brokers, err = producerconfig.ParseBrokerList(a.value, c.Security.Protocol()); err != nil {

@@ -55,7 +55,9 @@ func TestClientConfigRejectsWhatMatters(t *testing.T) {
 		"bootstrap.server=a:1":                              {all: "did you mean bootstrap.servers?"},
 		"secuirty.protocol=SSL":                             {all: "did you mean security.protocol?"},
 		"GROUP_ID=g":                                        {all: "did you mean group.id?"},
-		"a\x00=\x001\x00\n\x00":                             {all: "UTF-16"},
+		"a\x00=\x001\x00\n\x00":                             {all: "c: line 1: invalid UTF-8 or a NUL"},
+		"\nsasl.password=secret\xe9":                        {all: "c: line 2: invalid UTF-8"},
+		"acks=1\n\uFEFFacks=2":                              {produce: `c: line 2: invalid value "2" for acks`},
 		"transactional.id=t":                                {produce: "c: line 1: transactional.id cannot be set"},
 		"partitioner=consistent_random":                     {produce: "partitioned as by the Java client"},
 		"partitioner.ignore.keys=true":                      {produce: "partitioned as by the Java client"},
@@ -102,6 +104,13 @@ func TestConsumerFlagsOverrideClientConfig(t *testing.T) {
 		if err := file.ConfigureConsumer(&o, true); err != nil || o.Group != want || o.Range != (offsetspec.Range{}) {
 			t.Errorf("with flags: options = %+v, %v", o, err)
 		}
+	}
+}
+
+func TestYAMLIsNotReadAsProperties(t *testing.T) {
+	_, err := Parse("c.yml", []byte("kafka:\n  bootstrap-servers: a:1"), filepath.Abs)
+	if want := "c.yml: YAML is not supported; use Kafka's client properties"; err == nil || err.Error() != want {
+		t.Errorf("error = %v, want %q", err, want)
 	}
 }
 

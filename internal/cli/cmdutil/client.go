@@ -187,15 +187,7 @@ func ReadProfile(name string) (clientconfig.File, error) {
 
 // ReadClientConfig reads and parses a properties file of at most profile.BytesMax bytes.
 func ReadClientConfig(path string) (clientconfig.File, error) {
-	f, err := OpenPath(path)
-	if err != nil {
-		return clientconfig.File{}, err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, profile.BytesMax+1))
-	if err == nil && len(data) > profile.BytesMax {
-		err = fmt.Errorf("%s is larger than %d bytes: expected a properties file", path, profile.BytesMax)
-	}
+	data, err := ReadPath(path, profile.BytesMax)
 	if err != nil {
 		return clientconfig.File{}, err
 	}

@@ -7,12 +7,13 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/textfile"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
 // ExpandHome replaces a leading ~, ~USER or $HOME by the home directory. No shell does that in a
-// file, in a variable or after --flag=. A path that exists as written is kept: release 0.1.0
-// created such data directories, and a broker must not leave one for a new, empty cluster.
+// file, in a variable or after --flag=. A path that exists as written is kept: it may be a data
+// directory, which a broker must not leave for a new, empty cluster.
 func ExpandHome(path string) (string, error) {
 	first, rest, _ := strings.Cut(path, "/")
 	if !strings.HasPrefix(first, "~") && first != "$HOME" && first != "${HOME}" || Exists(path) {
@@ -39,6 +40,16 @@ func OpenPath(path string) (*os.File, error) {
 		return nil, err
 	}
 	return os.Open(path)
+}
+
+// ReadPath returns the content of a file that the user has named, if it has at most bytesMax bytes.
+func ReadPath(path string, bytesMax int) ([]byte, error) {
+	f, err := OpenPath(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return textfile.ReadAll(f, bytesMax)
 }
 
 // Exists reports whether a file, directory or symbolic link is known to be at path.

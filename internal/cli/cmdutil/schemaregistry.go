@@ -4,7 +4,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"io"
 
 	"github.com/spf13/pflag"
 
@@ -63,12 +62,7 @@ func (r SchemaRegistry) Open(memory memlimit.Plan, guard *panics.Guard, source f
 
 // readRoots reads the CAs that may verify a server.
 func readRoots(path string) (*x509.CertPool, error) {
-	f, err := OpenPath(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, certfile.FileBytesMax))
+	data, err := ReadPath(path, certfile.FileBytesMax)
 	if err != nil {
 		return nil, err
 	}

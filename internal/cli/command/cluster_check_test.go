@@ -36,7 +36,7 @@ func TestClusterCheckPassesTheDefaultsAndNamesRetention(test *testing.T) {
 	t.want("topic create jobs"+at, 0)
 	t.want("group create workers --share --topic jobs"+at, 0)
 	t.want(check+at, 0)
-	t.want(check+",auto-create"+at, 0) // as in scripts for release 0.5.0
+	t.want(check+",auto-create"+at, 0) // a check that no longer exists
 
 	t.want("topic create logs --config retention.ms=7d"+at, 0)
 	t.want("topic alter payments --config retention.ms=7d --yes"+at, 0)

@@ -22,7 +22,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
-// fakeCluster is a cluster of nodes 1 and 2, in memory, with the request limits of OnceMQ 0.1.0.
+// fakeCluster is a cluster of nodes 1 and 2, in memory, with low limits on the size of requests.
 // Every log has the offsets 2 to 9 and one producer, and every commit is at offset 4.
 type fakeCluster struct {
 	mu      sync.Mutex

@@ -19,10 +19,10 @@ func setImageEnvironment(t *testing.T, others string) {
 func TestImageAddressesAreOnlyDefaults(t *testing.T) {
 	const named = "[listener.a]\nlisten = ':9094'\n"
 	const secured = named + "sasl = ['SCRAM-SHA-512']"
-	for _, c := range []struct{ name, variables, file, want, wantErr string }{
+	for _, c := range []struct{ name, variables, file, extension, want, wantErr string }{
 		{name: "no file", want: "data 0.0.0.0:9644 0.0.0.0:9092"},
 		{name: "file", file: "data = 'd'\nhttp = 'localhost:1'\nlisten = 'localhost:2'", want: "data localhost:1 localhost:2"},
-		{name: "Kafka's file", file: "listeners=PLAINTEXT://:19092\nlog.dirs=d", want: "data 0.0.0.0:9644 :19092"},
+		{name: "Kafka's file", file: "listeners=PLAINTEXT://:19092\nlog.dirs=d", extension: ".properties", want: "data 0.0.0.0:9644 :19092"},
 		{name: "own login", variables: "ONCEMQ_SASL=SCRAM-SHA-512", file: secured, want: "data 0.0.0.0:9644 0.0.0.0:9092 :9094"},
 		{name: "empty variables", variables: "ONCEMQ_LISTEN= ONCEMQ_HTTP=", want: "data 127.0.0.1:9644 127.0.0.1:9092"},
 		{name: "secured listener", file: secured, want: "data 0.0.0.0:9644 :9094"},
@@ -32,8 +32,8 @@ func TestImageAddressesAreOnlyDefaults(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			setImageEnvironment(t, c.variables)
-			createFile(t, "config", c.file)
-			out, _, err := checkConfig(t, "--config", "config")
+			createFile(t, "config"+c.extension, c.file)
+			out, _, err := checkConfig(t, "--config", "config"+c.extension)
 			var got []string
 			for _, match := range regexp.MustCompile(`(?m)^(?:data|http|listen) = '(.*?)'`).FindAllStringSubmatch(out, -1) {
 				got = append(got, match[1])

@@ -38,7 +38,7 @@ func TestHomeIsExpandedInEverySource(t *testing.T) {
 	t.Chdir(t.TempDir())
 	createFile(t, home+"/c.toml", "data = '~/toml'")
 	createFile(t, home+"/c.properties", "log.dirs=~/kafka")
-	createFile(t, "~/old/LOCK", "") // as release 0.1.0 created it
+	createFile(t, "~/old/LOCK", "") // in a directory that is named ~
 	account, err := user.LookupId("0")
 	if err != nil {
 		t.Fatal(err)

@@ -40,17 +40,17 @@ func TestUnitChoosesDataDirectory(t *testing.T) {
 	if start == nil || !strings.Contains(unit, "\nStateDirectory=oncemq\n") {
 		t.Fatalf("the unit must run serve with the state directory oncemq:\n%s", unit)
 	}
-	const released = "listen = \"0.0.0.0:9092\"\n[broker]\n" // the keys of the file of release 0.1.0
+	const released = "listen = \"0.0.0.0:9092\"\n[broker]\n" // a file without the key data
 	t.Chdir(t.TempDir())
 	withBroker(t, "used", func(*rawclient.Client, string) {})
 	if err := os.Symlink("used", "link"); err != nil {
 		t.Fatal(err)
 	}
-	for _, c := range []struct{ name, state, file, variable, want, wantErr string }{
+	for _, c := range []struct{ name, state, file, extension, variable, want, wantErr string }{
 		{name: "packaged file", state: "new", file: packaged, want: "new"},
 		{name: "released file", state: "used", file: released, want: "used"},
 		{name: "data in the file", state: "new", file: `data = "other"`, want: "other"},
-		{name: "log.dirs in the file", state: "new", file: "log.dirs=other", want: "other"},
+		{name: "log.dirs in the file", state: "new", file: "log.dirs=other", extension: ".properties", want: "other"},
 		{name: "variable", state: "new", file: `data = "other"`, variable: "third", want: "third"},
 		{name: "link to the state directory", state: "used", file: `data = "link"`, want: "link"},
 		{name: "data left behind", state: "used", file: `data = "other"`, wantErr: "used holds a node's data"},
@@ -58,8 +58,8 @@ func TestUnitChoosesDataDirectory(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Setenv("ONCEMQ_DATA", c.variable)
-			createFile(t, "config", c.file)
-			paths := strings.NewReplacer("/etc/oncemq.toml", "config", "/var/lib/oncemq", c.state)
+			createFile(t, "config"+c.extension, c.file)
+			paths := strings.NewReplacer("/etc/oncemq.toml", "config"+c.extension, "/var/lib/oncemq", c.state)
 			out, _, err := checkConfig(t, strings.Fields(paths.Replace(start[1]))...)
 			if c.wantErr != "" {
 				if err == nil || !strings.Contains(err.Error(), c.wantErr) {

@@ -113,8 +113,7 @@ func (p *produceRun) reportUnclear() {
 
 // unknownAdvice says why an outcome is unknown, and where to look for conflicts.
 func (p *produceRun) unknownAdvice() string {
-	const cause = "a broker reports no outcome after a retry, in release 0.3.0 and older, " +
-		"or after many conflicts of a user without READ on the topic; "
+	const cause = "a broker reports no outcome after a retry, or after many conflicts of a user without READ on the topic; "
 
 	if p.keepsConflicts {
 		return cause + "`oncemq key conflicts " + p.o.topic + "` shows any conflicts"

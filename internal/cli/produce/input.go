@@ -1,6 +1,7 @@
 package produce
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -8,10 +9,10 @@ import (
 	"io"
 	"slices"
 	"strconv"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/text/transform"
 
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/textfile"
@@ -56,10 +57,6 @@ func (p *produceRun) checkFile(in io.Reader) error {
 func (p *produceRun) scan(in io.Reader, visit func(*kgo.Record) error) error {
 	p.read.Store(0)
 	p.line = p.o.skipLines
-	in = countingReader{in, &p.read}
-	if p.o.text {
-		in = textfile.NewReader(in)
-	}
 
 	hasRecords := false
 	lines := p.newSplitter()
@@ -80,9 +77,22 @@ func (p *produceRun) scan(in io.Reader, visit func(*kgo.Record) error) error {
 		write, end = objects.Write, objects.End
 	}
 
-	err := cmdutil.ReadBlocks(p.stop, in, write)
+	// The decoder follows ReadBlocks, because as a reader it would cut the blocks to 4 KiB.
+	var decoder transform.Transformer = transform.Nop
+	if p.o.text {
+		decoder = textfile.NewDecoder()
+	}
+	decoded := transform.NewWriter(blockWriter(write), decoder)
+	err := cmdutil.ReadBlocks(p.stop, in, func(block []byte) error {
+		p.read.Add(int64(len(block)))
+		_, err := decoded.Write(block)
+		return err
+	})
 	if err == nil && p.inBytes == 0 {
 		err = p.stop.Err() // Ctrl-C also ends the writer of a pipe, perhaps within a line
+	}
+	if err == nil {
+		err = decoded.Close()
 	}
 	if objects.Batch {
 		p.reportOnce("batch", `the input is {"records": [...]}, so each of its records counts as one line`)
@@ -99,10 +109,12 @@ func (p *produceRun) scan(in io.Reader, visit func(*kgo.Record) error) error {
 		return p.noRecordsError(finished)
 	case p.stop.Err() != nil && errors.Is(err, context.Canceled):
 		return fmt.Errorf("%w after line %d", cmdutil.ErrInterrupted, p.line)
-	case objects.Batch: // the error names the record
+	case errors.Is(err, textfile.ErrEncoding) && !p.o.input.JSON:
+		return fmt.Errorf(`%w, or use -D '\n' to send its bytes unchanged`, err)
+	case errors.Is(err, textfile.ErrEncoding), objects.Batch: // the error names the line or the record
 		return err
 	}
-	return fmt.Errorf("line %d: %w", finished+1, p.withInputAdvice(err))
+	return fmt.Errorf("line %d: %w", finished+1, err)
 }
 
 // newSplitter returns a splitter that lacks only Line.
@@ -119,7 +131,7 @@ func (p *produceRun) newSplitter() *recordfmt.Splitter {
 	lines.CROnly = p.o.input.JSON // JSON has no CR within a string, so splitting there cuts no value
 	if p.o.text {
 		lines.BareCR = func() {
-			p.reportOnce("CR", "warning: line %d has a CR without LF, which does not end the line", p.line-lines.Skip+1)
+			p.reportOnce("CR", `warning: line %d has a CR without LF, which does not end the line; tr '\r' '\n' converts such line ends`, p.line-lines.Skip+1)
 		}
 	}
 	return lines
@@ -139,21 +151,6 @@ func (p *produceRun) noRecordsError(lines int64) error {
 	return nil
 }
 
-// withInputAdvice adds the flag that reads the input in another way.
-func (p *produceRun) withInputAdvice(err error) error {
-	switch crLines := errors.Is(err, recordfmt.ErrCRLineEnds); {
-	case p.o.input.JSON && crLines:
-		return fmt.Errorf(`%w: convert them with tr '\r' '\n'`, err)
-	case p.o.input.JSON: // it excludes -D
-		return err
-	case crLines:
-		return fmt.Errorf(`%w: use -D '\r' to split at CR, or -D '' for one record`, err)
-	case errors.Is(err, textfile.ErrEncoding):
-		return fmt.Errorf(`%w, or use -D '\n' to send its bytes unchanged`, err)
-	}
-	return err
-}
-
 // reportOnce prints a message unless the run has printed one of that kind.
 func (p *produceRun) reportOnce(kind, format string, args ...any) {
 	if !slices.Contains(p.reported, kind) {
@@ -165,8 +162,12 @@ func (p *produceRun) reportOnce(kind, format string, args ...any) {
 // parse returns the record of a line, or nil for a line that is skipped, and sets p.key. The record
 // is valid only as long as line is, and until the next call.
 func (p *produceRun) parse(line []byte) (*kgo.Record, error) {
-	if p.o.text && p.o.input.Blank(line) {
-		return nil, nil
+	if p.o.text {
+		line = p.o.input.TrimBOM(line)
+		if p.o.input.Blank(line) {
+			return nil, nil
+		}
+		p.warnOfBytes(line)
 	}
 
 	record := &p.record
@@ -198,6 +199,18 @@ func (p *produceRun) parse(line []byte) (*kgo.Record, error) {
 	return record, nil
 }
 
+// warnOfBytes reports what a line of text is unlikely to contain on purpose. Like kcat, the command
+// sends it anyway.
+func (p *produceRun) warnOfBytes(line []byte) {
+	switch {
+	case p.o.input.LinesAreJSON(): // their parser decides
+	case textfile.IsBinary(line):
+		p.reportOnce("binary", `warning: line %d is not UTF-8 text, and is sent as bytes: save text as UTF-8, or use -D '\n' for binary lines`, p.line+1)
+	case bytes.Contains(line, []byte(textfile.BOM)):
+		p.reportOnce("BOM", "warning: line %d has a byte order mark, as in joined files, which is sent as part of the record", p.line+1)
+	}
+}
+
 // choosePartition sets p.pinned, and with it the record's partition. A line with an idempotency key
 // goes where the HTTP API would send it, or a file that is loaded in both ways would be stored twice.
 func (p *produceRun) choosePartition(record *kgo.Record, extras recordfmt.Extras) {
@@ -206,7 +219,7 @@ func (p *produceRun) choosePartition(record *kgo.Record, extras recordfmt.Extras
 		return
 	}
 
-	// A line with a record key and only a header stays with its record key, as in release 0.3.0.
+	// A line with a record key and only a header stays with its record key.
 	var inHeader []byte
 	if record.Key == nil {
 		inHeader = p.keys.choosingPartition(record.Headers)
@@ -249,18 +262,11 @@ func (p *produceRun) check(record *kgo.Record, lineBytes int) error {
 	return nil
 }
 
-// countingReader adds the bytes that it reads to a counter.
-type countingReader struct {
-	r     io.Reader
-	bytes *atomic.Int64
-}
+// blockWriter makes a splitter's Write an io.Writer.
+type blockWriter func(block []byte) error
 
-// Read implements io.Reader.
-func (c countingReader) Read(p []byte) (int, error) {
-	n, err := c.r.Read(p)
-	c.bytes.Add(int64(n))
-	return n, err
-}
+// Write implements io.Writer.
+func (w blockWriter) Write(block []byte) (int, error) { return len(block), w(block) }
 
 // idempotencyKey returns the key to send in a header of the next line's record, or "" for none. own is
 // the line's idempotency_key.

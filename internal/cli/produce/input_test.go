@@ -16,9 +16,10 @@ func TestInputWithoutRecordsIsReported(t *testing.T) {
 	cluster.CreateTopicWithConfigs("t", 1, nil)
 
 	for _, c := range []struct{ input, flags, message string }{
-		{"id\ra\rb\r", "--from-line 2", "lines end in CR"},
-		{"id\r" + strings.Repeat("a\r", 1<<20), "--from-line 2", "lines end in CR"},
-		{strings.Repeat("a\r", 1<<20), "", "lines end in CR"},
+		{"id\ra\rb\r", "--from-line 2", "CR without LF"},
+		{"id\r" + strings.Repeat("a\r", 1<<20), "--from-line 2", "CR without LF"},
+		{strings.Repeat(`{"value":1}`+"\r", 1<<20), "--json --from-line 2", "CR without LF"},
+		{strings.Repeat("a\r", 1<<20), "", "CR without LF"},
 		{"id\ra", "--from-line 2", "CR without LF"},
 		{"id\ra\rb\n", "--from-line 2", "CR without LF"},
 		{"a\nb\n", "--from-line 4", "has only 2 lines"},
@@ -28,7 +29,8 @@ func TestInputWithoutRecordsIsReported(t *testing.T) {
 		{"\uFEFF\r\n \r\n", "--json", "warning: the input has no record"},
 		{`{"records":[]}`, "--json", "warning: the input has no record"},
 		{"", "", "warning: the input has no record"},
-		{"\x1f\x8b\x08\x00\n", "", "gzip"},
+		{"\xff\xfe\n\x00\x00\xd8\n\x00", "-K :", "line 2: invalid UTF-16"},
+		{"{\"value\":\"Z\xfcrich\"}", "--json", "line 1: invalid UTF-8"},
 	} {
 		file := filepath.Join(t.TempDir(), "input")
 		if err := os.WriteFile(file, []byte(c.input), 0o600); err != nil {
@@ -39,6 +41,33 @@ func TestInputWithoutRecordsIsReported(t *testing.T) {
 			if (err == nil) != strings.HasPrefix(c.message, "warning") || len(marks) > 0 || !strings.Contains(stderr, c.message) {
 				t.Errorf("%.20q from %s with %s: %d records, error %v, stderr %q; want %q", c.input, source, c.flags, len(marks), err, stderr, c.message)
 			}
+		}
+	}
+}
+
+func TestLinesKeepTheirBytes(t *testing.T) {
+	cluster := oncemqtest.Start(t)
+	for i, c := range []struct{ input, flags, stored, warning string }{
+		{"\uFEFFa:1\r\n\uFEFF\r\n\uFEFFb:2\r\n", "-K :", "a=1;b=2;", ""},
+		{"\xfe\xff\x00a\x00:\x00\n\xfe\xff\x00b\x00:", "-K :", "a=;b=;", ""},
+		{"a:1\uFEFFb:2\n", "-K :", "a=1\uFEFFb:2;", "line 1 has a byte order mark"},
+		{"\uFEFFa\n\uFEFFb\n", "", "=a;=\uFEFFb;", "line 2 has a byte order mark"},
+		{"a\nZ\xfcrich\n", "", "=a;=Z\xfcrich;", "line 2 is not UTF-8"},
+		{"a\x00\n\x00", "", "=a\x00;=\x00;", "line 1 is not UTF-8"},
+		{"a\rb\r", "", "=a\rb\r;", "CR without LF"},
+		{"\uFEFFa:\xff\r\n", `-K : -D \n`, "\uFEFFa=\xff\r;", ""},
+		{`"Smith, Anna",40.00`, "-K ,", `"Smith= Anna",40.00;`, "-K does not parse CSV"},
+	} {
+		topic := fmt.Sprint("t", i)
+		cluster.CreateTopicWithConfigs(topic, 1, nil)
+		_, stderr, err := produceBatch(t, cluster, c.input, append(strings.Fields(c.flags), topic)...)
+
+		var stored string
+		for _, r := range cluster.Records(topic) {
+			stored += fmt.Sprintf("%s=%s;", r.Key, r.Value)
+		}
+		if err != nil || stored != c.stored || !strings.Contains(stderr, c.warning) || strings.Contains(stderr, "warning") != (c.warning != "") {
+			t.Errorf("%q with %s: stored %q, error %v, stderr %q; want %q and %q", c.input, c.flags, stored, err, stderr, c.stored, c.warning)
 		}
 	}
 }
@@ -67,7 +96,7 @@ func TestKeyedLinesGoToThePartitionOfTheHTTPAPI(t *testing.T) {
 	}
 }
 
-// Release 0.3.0 ignores the partition of this line, so a run that is repeated after an upgrade must too.
+// The partition of this line is ignored, so that a repeated run finds the record where it was stored.
 func TestRecordKeyPlacesALineWithItsKeyInAHeader(t *testing.T) {
 	cluster := oncemqtest.Start(t)
 	cluster.CreateTopicWithConfigs("t", 2, map[string]string{"dedup.by": "header"})

@@ -49,18 +49,19 @@ stored and fsynced, unless the topic has dedup.by and already knows the record's
 Such a record is acknowledged and dropped. If its record key or value differs, that is a conflict,
 which the topic rejects by default. Only that line fails: the command names it, sends the other lines
 in their order, and exits with code 1. It does the same for a dropped line that may be a conflict. If
-it cannot tell whether a line was dropped at all, which happens after a retry or with a broker of
-release 0.3.0 or older, it only warns.
+it cannot tell whether a line was dropped at all, which happens after a retry, it only warns.
 
 Ctrl-C stops the reading, waits for the records in flight and reports any that were not delivered.
 A second Ctrl-C aborts the wait.
 
 Input
-  A line ends at LF or CRLF. A leading byte order mark is dropped, and UTF-16 with one is converted
-  to UTF-8. Other UTF-16, UTF-32 and gzip are errors, and so are CR line ends without --json. Blank
-  lines are skipped with -K and --json; otherwise an empty line is an empty value. With -D a line
-  ends at that delimiter and every other byte is kept, so use -D '\n' for binary lines. With -D ''
-  the whole input is one record. A --from-line beyond the end of the input is an error.
+  A line ends at LF or CRLF, and with --json also at CR if the input has no LF. A leading byte order
+  mark is dropped, and UTF-16 with one is converted to UTF-8. With -K and --json, blank lines and the
+  byte order marks of joined files are skipped; otherwise an empty line is an empty value. Without
+  --json, a line that is not UTF-8 text is sent as it is, with a warning.
+
+  With -D a line ends at that delimiter and every other byte is kept, so use -D '\n' for binary lines.
+  With -D '' the whole input is one record. A --from-line beyond the end of the input is an error.
 
   A file is checked first, and nothing is sent if a line is invalid, is too large or lacks a
   required idempotency key. From a pipe, the lines before such a line are delivered. After any
@@ -108,10 +109,10 @@ Duplicates and conflicts
                       partition, which normally settles that.
   unknown             The record may be stored, a duplicate or a conflict. It is not sent again.
 
-  An outcome is unknown if the batch was a retry, or the broker runs release 0.3.0 or older. A user
-  without READ on the topic gets "duplicate unknown" after 10 conflicts, and regains one a minute.
-  Also without -v, stderr counts the stored and dropped records, and names the lines of the last three
-  kinds. "duplicate conflict" and "duplicate unknown" cause exit code 1, and "unknown" a warning.
+  An outcome is unknown if the batch was a retry. A user without READ on the topic gets "duplicate
+  unknown" after 10 conflicts, and regains one a minute. Also without -v, stderr counts the stored and
+  dropped records, and names the lines of the last three kinds. "duplicate conflict" and "duplicate
+  unknown" cause exit code 1, and "unknown" a warning.
 
 Keys and partitions
   -K   Split each line into key and value at the first separator. A line without one is an error.
@@ -135,7 +136,8 @@ JSON
   A null value is a tombstone, invalid UTF-8 is {"base64": "..."}, and any other object, array or
   number is sent as its JSON text. payload is another name for value, and headers may be an array.
   ts is in Unix milliseconds and defaults to now. -v prints objects too: topic, partition, offset,
-  and where they are true, duplicate, conflict and conflict_unknown.
+  and where they are true, duplicate, conflict and conflict_unknown. The strings of a line from
+  kcat -J, which has the field broker, may hold any bytes.
 
 Avro and Protobuf
   With --schema-registry and --value-subject, each value is JSON, and is encoded with the subject's

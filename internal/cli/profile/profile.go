@@ -5,7 +5,6 @@ package profile
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -80,11 +79,11 @@ func (s Store) read(file string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, BytesMax+1))
-	if len(data) > BytesMax {
-		return nil, fmt.Errorf("%s is larger than %d bytes", f.Name(), BytesMax)
+	data, err := textfile.ReadAll(f, BytesMax)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", f.Name(), err)
 	}
-	return data, err
+	return data, nil
 }
 
 // Brokers returns the addresses in a profile, or none if it cannot be read. Unlike a command that

@@ -30,12 +30,7 @@ type Input struct {
 
 // Blank reports whether line is only white space in a format in which a record has more than that.
 // Without a separator or JSON, such a line is a value.
-func (in *Input) Blank(line []byte) bool {
-	if in.linesAreJSON() {
-		line = trimBOM(line)
-	}
-	return (in.linesAreJSON() || in.Separator != nil) && len(bytes.TrimSpace(line)) == 0
-}
+func (in *Input) Blank(line []byte) bool { return !in.isRaw() && len(bytes.TrimSpace(line)) == 0 }
 
 // LooksLikeCSV reports whether a record from Parse seems to have the quotes of a CSV field. With
 // another separator than CSV's, balanced quotes are more likely those of a JSON string.
@@ -47,12 +42,21 @@ func (in *Input) LooksLikeCSV(r *kgo.Record) bool {
 	return in.Separator != nil && bytes.HasPrefix(r.Key, quote) && !bytes.HasSuffix(r.Key, quote)
 }
 
-func (in *Input) linesAreJSON() bool {
+// LinesAreJSON reports whether each whole line is a JSON value.
+func (in *Input) LinesAreJSON() bool {
 	return in.JSON || (in.JSONValues || in.KeyField != "") && in.Separator == nil
 }
 
-// trimBOM removes the byte order mark that begins each part of concatenated files.
-func trimBOM(line []byte) []byte { return bytes.TrimPrefix(line, []byte(textfile.BOM)) }
+// isRaw reports whether each line is a value of any bytes.
+func (in *Input) isRaw() bool { return !in.LinesAreJSON() && in.Separator == nil }
+
+// TrimBOM removes the byte order mark that begins each part of joined files, unless lines are raw.
+func (in *Input) TrimBOM(line []byte) []byte {
+	if in.isRaw() {
+		return line
+	}
+	return bytes.TrimPrefix(line, []byte(textfile.BOM))
+}
 
 // Extras is what a line of JSON has besides a Kafka record.
 type Extras struct {
@@ -64,8 +68,8 @@ type Extras struct {
 
 // Parse sets the key and value of r, and for JSON its headers and timestamp. r may alias line.
 func (in *Input) Parse(line []byte, r *kgo.Record) (Extras, error) {
-	if in.linesAreJSON() {
-		line = trimBOM(line)
+	if in.LinesAreJSON() { // in JSON, a byte order mark is never data
+		line = in.TrimBOM(line)
 	}
 	if in.JSON {
 		return in.parseJSON(line, r)

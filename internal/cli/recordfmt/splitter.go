@@ -1,34 +1,28 @@
 package recordfmt
 
-import (
-	"bytes"
-	"errors"
-)
-
-// ErrCRLineEnds means that the input is one line only because its lines end in a bare CR.
-var ErrCRLineEnds = errors.New("the lines end in CR without LF")
+import "bytes"
 
 // Splitter splits blocks of input at a delimiter. The parts are called lines.
 type Splitter struct {
 	Delimiter []byte // if empty, the whole input is one line
 	CRLF      bool   // a CR before the delimiter belongs to the line end
-	// CROnly means that input without any delimiter is split at CR, if it has at most Max bytes.
+	// CROnly means that the input is split at CR. Write clears it once the input has a delimiter or
+	// more than Max bytes.
 	CROnly bool
 	// receives each line without its delimiter, valid only during the call
 	Line    func(line []byte) error
 	TooLong func() error // called when a line exceeds Max bytes
-	// BareCR, if not nil, is called before a line with a CR is passed on or skipped.
+	// BareCR, if not nil, is called before a line with a CR is passed on, skipped or rejected.
 	BareCR func()
 	Max    int
 	Skip   int64 // lines that are still to be discarded, whatever their length
 
 	partial []byte // incomplete line from earlier blocks
-	split   bool   // a delimiter was found
 	hadCR   bool   // the last line ended in CRLF
 }
 
-// Write processes a block. It returns ErrCRLineEnds or the first error from Line or TooLong, after
-// which the Splitter must not be used.
+// Write processes a block. It returns the first error from Line or TooLong, after which the
+// Splitter must not be used.
 func (s *Splitter) Write(block []byte) error {
 	searched := max(0, len(s.partial)-len(s.Delimiter)+1) // a delimiter can span two blocks
 	s.partial = append(s.partial, block...)
@@ -39,7 +33,7 @@ func (s *Splitter) Write(block []byte) error {
 			break
 		}
 		line := rest[:searched+at]
-		rest, searched, s.split = rest[len(line)+len(s.Delimiter):], 0, true
+		rest, searched, s.CROnly = rest[len(line)+len(s.Delimiter):], 0, false
 		if s.CRLF {
 			line, s.hadCR = bytes.CutSuffix(line, []byte{'\r'})
 		}
@@ -49,29 +43,24 @@ func (s *Splitter) Write(block []byte) error {
 	}
 
 	// A line to skip is kept up to the same size as any other, because it may be the whole input.
-	switch {
-	case len(bytes.TrimSuffix(rest, []byte{'\r'})) <= s.Max+max(len(s.Delimiter)-1, 0):
-	case s.hasCRLines(rest):
-		return ErrCRLineEnds
-	case s.Skip > 0:
-		rest = rest[max(0, len(rest)-len(s.Delimiter)-1):]
-	default:
-		return s.TooLong()
+	if line := bytes.TrimSuffix(rest, []byte{'\r'}); len(line) > s.Max+max(len(s.Delimiter)-1, 0) {
+		s.reportCR(line)
+		if s.Skip == 0 {
+			return s.TooLong()
+		}
+		rest, s.CROnly = rest[max(0, len(rest)-len(s.Delimiter)-1):], false
 	}
 	s.partial = append(s.partial[:0], rest...)
 	return nil
 }
 
-// End emits the last line if the input did not end with a delimiter. With CRLF it may return
-// ErrCRLineEnds instead.
+// End emits the last line if the input did not end with a delimiter.
 func (s *Splitter) End() error {
 	switch {
 	case len(s.partial) == 0:
 		return nil
-	case s.CROnly && !s.split:
+	case s.CROnly:
 		return s.emitCRLines()
-	case s.hasCRLines(s.partial):
-		return ErrCRLineEnds
 	case s.hadCR: // a shell's "$(cat FILE)" removes only the LF of the last line
 		return s.emit(bytes.TrimSuffix(s.partial, []byte{'\r'}))
 	}
@@ -88,17 +77,14 @@ func (s *Splitter) emitCRLines() error {
 	return nil
 }
 
-// hasCRLines reports whether data is the first line, and is text with several CRs. In binary data a
-// CR is no line end.
-func (s *Splitter) hasCRLines(data []byte) bool {
-	isBinary := func(c rune) bool { return c < ' ' && c != '\r' && c != '\t' }
-	return s.CRLF && !s.split && bytes.Count(data, []byte{'\r'}) > 1 && !bytes.ContainsFunc(data, isBinary)
-}
-
-func (s *Splitter) emit(line []byte) error {
+func (s *Splitter) reportCR(line []byte) {
 	if s.BareCR != nil && bytes.IndexByte(line, '\r') >= 0 {
 		s.BareCR()
 	}
+}
+
+func (s *Splitter) emit(line []byte) error {
+	s.reportCR(line)
 
 	switch {
 	case s.Skip > 0:

@@ -20,10 +20,11 @@ func TestOrdinaryConfigFilesAreAcceptedOrExplained(t *testing.T) {
 		{"a.properties", "broker.rack:\n  num.partitions=x", false, []string{`invalid value "x"`}},
 		{"a.toml", "log-level = 'INFO'\nlog-format = 'JSON'\npeer-tls = 'Off'\nnode-id = 0", true, []string{`"msg":"ignoring node ID 0`}},
 		{"a.toml", "[broker]\nlog.cleanup.policy = 'Compact'\nlog.message.timestamp.type = 'LOGAPPENDTIME'", true, []string{"= 'compact'", "= 'LogAppendTime'"}},
-		{"a.yaml", "num.partitions: 3", true, []string{"num.partitions = 3"}},
+		{"a.toml", "[broker]\nlog.cleaner.min.cleanable.ratio = 0.25", true, []string{"ratio = '0.25'"}},
 		{"a.yaml", yaml, false, []string{"YAML is not supported; use TOML"}},
-		{"a.conf", yaml, false, []string{"YAML is not supported"}},
-		{"a.conf", `{"rack": "a"}`, false, []string{"JSON is not supported"}},
+		{"a.conf", "log.dirs=/data", false, []string{"extension .properties"}},
+		{"a.conf", "num.partitions=3", false, []string{"extension .properties"}},
+		{"a.JSON", `{"rack": "a"}`, false, []string{"JSON is not supported"}},
 	} {
 		path := filepath.Join(t.TempDir(), x.name)
 		if err := os.WriteFile(path, []byte(x.content), 0o600); err != nil {

@@ -10,7 +10,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -122,9 +121,10 @@ Configuration
   Precedence is flag, environment, file, default. An unknown key is an error in every source.
   --check-config prints the result and the source of each value.
 
-  The file may also be Kafka's server.properties. Its listeners, log.dirs and supported settings
-  apply, tuning keys are ignored with a warning, and an unsupported setting that affects data or
-  security is an error. KAFKA_* variables are ignored with a warning that names their equivalent.
+  A file with the extension .properties is read as Kafka's server.properties. Its listeners, log.dirs
+  and supported settings apply, tuning keys are ignored with a warning, and an unsupported setting
+  that affects data or security is an error. KAFKA_* variables are ignored with a warning that names
+  their equivalent.
 
 Settings
   Set Kafka's broker settings, and a few specific to OnceMQ, with --set NAME=VALUE, with variables
@@ -229,18 +229,7 @@ func (o *serveOptions) run(cmd *cobra.Command, process Process, check, asJSON bo
 // configFileBytesMax limits the size of the --config file.
 const configFileBytesMax = 1 << 20
 
-func readConfigFile(name string) ([]byte, error) {
-	file, err := cmdutil.OpenPath(name)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	content, err := io.ReadAll(io.LimitReader(file, configFileBytesMax+1))
-	if err == nil && len(content) > configFileBytesMax {
-		err = fmt.Errorf("%s is larger than %d bytes", name, configFileBytesMax)
-	}
-	return content, err
-}
+func readConfigFile(name string) ([]byte, error) { return cmdutil.ReadPath(name, configFileBytesMax) }
 
 // applyConfig validates the merged configuration before anything is touched, and stores its broker
 // settings in o.
@@ -385,8 +374,8 @@ func checkNotKafkaDirectory(dir string) error {
 }
 
 // checkNoDataLeftBehind rejects dir if defaultDir, which may be "", is another directory and holds
-// a node's data. The systemd unit of release 0.1.0 overrode "data" in the file, so after an upgrade
-// that key may name a directory that the node never used.
+// a node's data. A systemd unit may have overridden "data" in the file, so that key can name a
+// directory that the node has never used.
 func checkNoDataLeftBehind(dir, defaultDir string) error {
 	defaultDir, err := cmdutil.ExpandHome(defaultDir)
 	if err != nil || defaultDir == "" {

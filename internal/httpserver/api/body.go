@@ -14,6 +14,9 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/text/transform"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/textfile"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 )
@@ -88,12 +91,9 @@ func (c *call) withBody(bytesMax int64, decode func(body []byte) error) error {
 // toUTF8 undoes the byte order mark or the UTF-16 that Windows tools write.
 func toUTF8(body []byte) ([]byte, error) {
 	if bytes.HasPrefix(body, []byte(`{"`)) {
-		return body, nil
+		return body, nil // saves a copy
 	}
-	text, err := textfile.Decode(body)
-	if errors.Is(err, textfile.ErrGzip) {
-		return nil, badRequest("invalid body: it is compressed: send it with Content-Encoding: gzip")
-	}
+	text, _, err := transform.Bytes(textfile.NewDecoder(), body)
 	if err != nil {
 		return nil, badRequest("invalid body: %v", err)
 	}
@@ -188,6 +188,18 @@ func decodeObject(body []byte, into any) error {
 
 // configText is the value of a setting. A number or boolean stands for its JSON text.
 type configText string
+
+// of returns the value for the named setting as a command would send it, or nil for null.
+func (v *configText) of(name string) *string {
+	if v == nil {
+		return nil
+	}
+	normalized, err := settings.Normalize(name, string(*v))
+	if err != nil {
+		return (*string)(v) // the broker says what is valid
+	}
+	return &normalized
+}
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (v *configText) UnmarshalJSON(text []byte) error {

@@ -54,13 +54,14 @@ func TestLargeBodyWaitsForMemory(t *testing.T) {
 	}
 }
 
-func TestConfigValuesMayBeNumbersAndBooleans(t *testing.T) {
+func TestConfigValuesMayBeNumbersBooleansAndChoicesInAnyCase(t *testing.T) {
 	const path = "/v1/topics/numeric/configs"
 	c := shared(t)
-	c.do(t, "POST", "/v1/topics", `{"topic":"numeric","configs":{"retention.ms":86400000,"preallocate":false}}`).want(t, 201, nil)
-	r := c.do(t, "PATCH", path, `{"set":{"retention.bytes":9007199254740993,"segment.ms":3.6e6,"min.cleanable.dirty.ratio":0.25,"unclean.leader.election.enable":false}}`)
+	c.do(t, "POST", "/v1/topics", `{"topic":"numeric","configs":{"retention.ms":86400000,"preallocate":false,"compression.type":"ZSTD"}}`).want(t, 201, nil)
+	r := c.do(t, "PATCH", path, `{"set":{"cleanup.policy":"DELETE","retention.bytes":9007199254740993,"segment.ms":3.6e6,"min.cleanable.dirty.ratio":0.25,"unclean.leader.election.enable":false}}`)
 	for name, value := range map[string]string{
 		"retention.ms": "86400000", "retention.bytes": "9007199254740993", "segment.ms": "3600000", "min.cleanable.dirty.ratio": "0.25",
+		"compression.type": "zstd", "cleanup.policy": "delete",
 	} {
 		if !strings.Contains(string(r.body), `"name":"`+name+`","value":"`+value+`"`) {
 			t.Errorf("%s is not %s: %.300s", name, value, r.body)

@@ -68,7 +68,7 @@ func createGroup(c *call) (any, error) {
 	}
 	configs := make(map[string]string, len(body.Configs))
 	for name, value := range body.Configs {
-		configs[name] = string(value)
+		configs[name] = *value.of(name)
 	}
 
 	q := c.queue(body.Group)

@@ -46,7 +46,7 @@ func TestCompressedBodies(t *testing.T) {
 			{"large", "X-GZIP", gzipped(t, strings.Repeat(" ", 1<<20)+record), 200, `"offset"`},
 			{"joined", "gzip", gzipped(t, record[:5]) + gzipped(t, record[5:]), 200, `"offset"`},
 			{"identity", "identity", record, 200, `"offset"`},
-			{"unannounced", "", small, 400, "Content-Encoding: gzip"},
+			{"unannounced", "", small, 400, "invalid UTF-8"},
 			{"plain", "gzip", record, 400, "cannot be decompressed"},
 			{"cut", "gzip", small[:len(small)-1], 400, "cannot be decompressed"},
 			{"corrupt", "gzip", badChecksum, 400, "cannot be decompressed"},

@@ -45,7 +45,7 @@ func createTopic(c *call) (any, error) {
 	}
 	topic := kmsg.CreateTopicsRequestTopic{Topic: body.Topic, NumPartitions: body.PartitionCount, ReplicationFactor: body.ReplicationFactor}
 	for _, name := range slices.Sorted(maps.Keys(body.Configs)) {
-		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: (*string)(body.Configs[name])})
+		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: body.Configs[name].of(name)})
 	}
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Topics, req.TimeoutMillis = []kmsg.CreateTopicsRequestTopic{topic}, changeTimeoutMillis

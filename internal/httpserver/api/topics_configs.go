@@ -57,7 +57,7 @@ func alterTopicConfigs(c *call) (any, error) {
 	type change = kmsg.IncrementalAlterConfigsRequestResourceConfig
 	topic := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name}
 	for _, setting := range slices.Sorted(maps.Keys(body.Set)) {
-		topic.Configs = append(topic.Configs, change{Name: setting, Op: kmsg.IncrementalAlterConfigOpSet, Value: (*string)(body.Set[setting])})
+		topic.Configs = append(topic.Configs, change{Name: setting, Op: kmsg.IncrementalAlterConfigOpSet, Value: body.Set[setting].of(setting)})
 	}
 	for _, setting := range body.Reset {
 		topic.Configs = append(topic.Configs, change{Name: setting, Op: kmsg.IncrementalAlterConfigOpDelete})

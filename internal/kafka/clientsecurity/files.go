@@ -3,12 +3,12 @@ package clientsecurity
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 
 	"github.com/oncemq/oncemq/internal/base/secret"
+	"github.com/oncemq/oncemq/internal/base/textfile"
 )
 
 // pemBytesMax limits a file of certificates. A system's bundle has about 200 KiB.
@@ -32,11 +32,7 @@ func readFile(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, pemBytesMax+1))
-	if len(data) > pemBytesMax {
-		return nil, fmt.Errorf("%s is larger than %d bytes", path, pemBytesMax)
-	}
-	return data, err
+	return textfile.ReadAll(f, pemBytesMax)
 }
 
 func readSecret(path string) (secret.Value, error) {

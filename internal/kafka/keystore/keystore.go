@@ -18,6 +18,8 @@ import (
 	"fmt"
 	"slices"
 
+	"golang.org/x/text/transform"
+
 	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/base/textfile"
 )
@@ -46,7 +48,7 @@ type File struct {
 // Decode parses a file. Only a PKCS #12 or JKS store uses the password.
 func Decode(data []byte, password secret.Value) (*File, error) {
 	f := new(File)
-	switch text, err := textfile.Decode(data); {
+	switch text, _, err := transform.Bytes(textfile.NewDecoder(), data); {
 	case bytes.HasPrefix(data, []byte(jksMagic)):
 		return f, f.addJKS(data, password.Reveal())
 	case bytes.HasPrefix(data, []byte(jceksMagic)):

@@ -2,10 +2,10 @@ package recordfilter
 
 import (
 	"bytes"
-	"encoding/hex"
 	"strings"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/oncemq/oncemq/internal/base/textfile"
 )
 
 // needle is a text to search for.
@@ -128,12 +128,8 @@ func (w *window) content(escaped []byte) []byte {
 // parseEscape returns the character and the length of the escape that begins text. The backslash of
 // an invalid escape stands for itself.
 func parseEscape(text []byte) (r rune, size int) {
-	if first, ok := parseUnit(text); ok {
-		second, _ := parseUnit(text[6:])
-		if pair := utf16.DecodeRune(first, second); pair != utf8.RuneError {
-			return pair, 12
-		}
-		return first, 6
+	if r, size = textfile.UnicodeEscape(text); size > 0 {
+		return r, size
 	}
 	if len(text) > 1 {
 		if at := strings.IndexByte(`"\/bfnrt`, text[1]); at >= 0 {
@@ -141,16 +137,4 @@ func parseEscape(text []byte) (r rune, size int) {
 		}
 	}
 	return '\\', 1
-}
-
-// parseUnit parses \uXXXX.
-func parseUnit(text []byte) (rune, bool) {
-	if len(text) < 6 || text[0] != '\\' || text[1] != 'u' {
-		return 0, false
-	}
-	var unit [2]byte
-	if _, err := hex.Decode(unit[:], text[2:6]); err != nil {
-		return 0, false
-	}
-	return rune(unit[0])<<8 | rune(unit[1]), true
 }

@@ -100,11 +100,12 @@ type recordFields struct {
 
 // decodeRecord defines what a record is, and explains why a text is none.
 func decodeRecord(text []byte, headersMax int, r *Record) error {
-	if err := CheckText(text); err != nil {
-		return err
-	}
 	var f recordFields
-	if err := f.decode(text); err != nil {
+	decodeErr, textErr := f.decode(text), CheckText(text)
+	if f.isFromKcat() {
+		textErr = checkEscapes(text)
+	}
+	if err := cmp.Or(textErr, decodeErr); err != nil {
 		return err
 	}
 
@@ -133,6 +134,13 @@ func decodeRecord(text []byte, headersMax int, r *Record) error {
 		err = cmp.Or(err, CheckIdempotencyKey(r.IdempotencyKey))
 	}
 	return err
+}
+
+// isFromKcat reports whether the record has the form of kcat -J, which writes binary data into JSON
+// strings as it is. In any other record, invalid UTF-8 is text in a wrong encoding. kcat writes no
+// idempotency_key and no object of headers, whose bytes package json would replace.
+func (f *recordFields) isFromKcat() bool {
+	return f.Broker != nil && f.IdempotencyKey == nil && !bytes.HasPrefix(f.Headers, []byte("{"))
 }
 
 func (f *recordFields) decode(text []byte) error {

@@ -54,10 +54,8 @@ func (d *Bytes) UnmarshalJSON(text []byte) error {
 		*d = nil
 		return nil
 	case '"':
-		var s string
-		err := json.Unmarshal(text, &s)
-		*d = []byte(s)
-		return err
+		*d = bytes.Clone(unescape(text[1 : len(text)-1]))
+		return nil
 	}
 	if encoded, ok := base64Field(text); ok {
 		if json.Unmarshal(encoded, (*[]byte)(d)) != nil || *d == nil {
@@ -177,6 +175,11 @@ func CheckText(text []byte) error {
 	if !utf8.Valid(text) {
 		return errors.New(`invalid UTF-8: write binary data as {"base64": "..."}`)
 	}
+	return checkEscapes(text)
+}
+
+// checkEscapes returns an error if a \u escape in the JSON text is no character.
+func checkEscapes(text []byte) error {
 	if escape := textfile.UnpairedSurrogate(text); escape != "" {
 		return fmt.Errorf("unpaired surrogate %s cannot be sent unchanged", escape)
 	}

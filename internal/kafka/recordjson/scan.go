@@ -6,8 +6,11 @@ import (
 	"encoding/binary"
 	"math/bits"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/base/textfile"
 )
 
 // This file is a fast path for decodeRecord, which would otherwise cost several times as much as
@@ -63,9 +66,7 @@ func scanBytes(value []byte) ([]byte, bool) {
 	case 'n':
 		return nil, true
 	case '"':
-		if plain, ok := unescape(value[1 : len(value)-1]); ok {
-			return plain, true
-		}
+		return unescape(value[1 : len(value)-1]), true
 	case '{':
 		first := nextToken(value, 1)
 		name := value[first:max(skipString(value, first), first)]
@@ -86,24 +87,28 @@ func scanBytes(value []byte) ([]byte, bool) {
 	return plain, err == nil
 }
 
-// unescape returns the text of a valid JSON string without its quotes, unless that has a \u escape.
-func unescape(text []byte) (plain []byte, ok bool) {
+// unescape returns the text of a valid JSON string without its quotes, which it may alias. Unlike
+// package json, it keeps invalid UTF-8.
+func unescape(text []byte) []byte {
 	if bytes.IndexByte(text, '\\') < 0 {
-		return text, true
+		return text
 	}
-	plain = make([]byte, 0, len(text))
+
+	plain := make([]byte, 0, len(text))
 	for i := 0; i < len(text); i++ {
-		c := text[i]
-		if c == '\\' {
+		switch {
+		case text[i] != '\\':
+			plain = append(plain, text[i])
+		case text[i+1] != 'u':
 			i++
-			if text[i] == 'u' {
-				return nil, false
-			}
-			c = "\"\\/\b\f\n\r\t"[strings.IndexByte(shortEscapes, text[i])]
+			plain = append(plain, "\"\\/\b\f\n\r\t"[strings.IndexByte(shortEscapes, text[i])])
+		default:
+			c, size := textfile.UnicodeEscape(text[i:])
+			plain = utf8.AppendRune(plain, c)
+			i += size - 1
 		}
-		plain = append(plain, c)
 	}
-	return plain, true
+	return plain
 }
 
 // shortEscapes are the characters besides u that may follow a backslash.

@@ -1,6 +1,7 @@
 package recordjson
 
 import (
+	"encoding/json"
 	"fmt"
 	"reflect"
 	"strings"
@@ -44,6 +45,19 @@ func FuzzScanRecord(f *testing.F) {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) { checkScan(t, text) })
+}
+
+func FuzzUnescapeAgreesWithPackageJSON(f *testing.F) {
+	f.Add(`é\"\\\/\b\f\n\r\t\u0000\u00e9\uFFFD\ud83d\ude00\\u0041`)
+	f.Fuzz(func(t *testing.T, text string) {
+		var want string
+		if CheckText([]byte(text)) != nil || json.Unmarshal([]byte(`"`+text+`"`), &want) != nil {
+			return
+		}
+		if got := unescape([]byte(text)); string(got) != want {
+			t.Errorf("unescape(%s) = %q, want %q", text, got, want)
+		}
+	})
 }
 
 func TestScanAgreesWithDecodeAfterAnyChangeOfOneByte(t *testing.T) {

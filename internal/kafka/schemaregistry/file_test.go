@@ -214,7 +214,7 @@ func TestInvalidFiles(t *testing.T) {
 		{FileConfig{}, proto3("X x = 1;", "x.proto"), `imports were not found: ["x.proto"]`},
 		{FileConfig{}, proto3("X x = 1;"), "s.proto:1:30: field M.x: unknown type X"},
 		{FileConfig{}, proto3("") + strings.Repeat(" ", schemaBytesMax), "above the limit"},
-		{FileConfig{}, "m\x00e\x00s\x00s\x00", "UTF-16"},
+		{FileConfig{}, "\xff\xfem\x00e", "line 1: invalid UTF-16"},
 		{FileConfig{Prefix: PrefixNone}, two, "several messages"},
 		{FileConfig{Message: "C"}, two, "which has M, B"},
 		{FileConfig{Message: "E"}, two, "which has M, B"},

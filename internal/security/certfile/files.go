@@ -23,6 +23,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/secret"
+	"github.com/oncemq/oncemq/internal/base/textfile"
 	"github.com/oncemq/oncemq/internal/kafka/keystore"
 )
 
@@ -143,12 +144,9 @@ func (r *reader) decode(d *decoded, path string, p Password) error {
 		return err
 	}
 	defer in.Close()
-	content, err := io.ReadAll(io.LimitReader(in, FileBytesMax+1))
+	content, err := textfile.ReadAll(in, FileBytesMax)
 	if err != nil {
 		return err
-	}
-	if len(content) > FileBytesMax {
-		return fmt.Errorf("larger than %d bytes", FileBytesMax)
 	}
 	password, err := p.Read(r.open)
 	if err != nil || d.file != nil && bytes.Equal(content, d.content) && password.Reveal() == d.password.Reveal() {

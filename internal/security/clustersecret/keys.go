@@ -30,7 +30,6 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/secret"
-	"github.com/oncemq/oncemq/internal/base/textfile"
 )
 
 // derivationLabel is part of the peer protocol: nodes with different labels cannot connect.
@@ -167,8 +166,7 @@ func parse(file io.Reader) (secrets [][secretBytes]byte, _ error) {
 	}
 	count := 0
 	for _, line := range lines {
-		// Appending one file to another leaves its byte order mark at the start of a line.
-		text := strings.TrimSpace(strings.TrimPrefix(line.Reveal(), textfile.BOM))
+		text := strings.TrimSpace(line.Reveal())
 		if text == "" || text[0] == '#' {
 			continue
 		}
