@@ -28,11 +28,21 @@ type worker struct {
 	problems    problemLog
 	sender      Sender // nil until it is needed
 	senderTopic Topic  // without its Window
-	// rowsMax falls to 1 after a failure, and doubles with each success. That finds an invalid row,
-	// and keeps the window of further rows from starting while the topic stores nothing.
-	rowsMax  int
-	fairness fairness
+	mode        sendMode
+	rowsMax     int // of a round; it doubles with each send that succeeds
+	fairness    fairness
 }
+
+// sendMode says how a worker sends its next rows.
+type sendMode uint8
+
+const (
+	// batching sends many rows together. An invalid one fails them all.
+	batching sendMode = iota
+	// probing follows a failed send, and sends one row alone. That finds an invalid row, and keeps the
+	// window of further rows from starting while the topic stores nothing.
+	probing
+)
 
 func newWorker(r *Relay, topic string) *worker {
 	log := r.cfg.Logger.With("topic", topic)
@@ -127,7 +137,7 @@ func (w *worker) round(ctx context.Context, p *permit) (more bool, err error) {
 	w.fairness.noteRead(began, w.cfg.Now(), full, busy)
 
 	err = w.deliver(ctx, p, rows)
-	unfinished := len(rows) > 0 && w.lastSendFailed()
+	unfinished := len(rows) > 0 && w.mode == probing
 	return full || skipping || len(busy) > 0 || unfinished, err
 }
 
@@ -158,14 +168,12 @@ func (w *worker) deliver(ctx context.Context, p *permit, rows []store.Row) error
 
 		markErr := marking.Wait()
 		marking.Go(func() error { return w.mark(ctx, p, results) })
-		if sendErr != nil || w.lastSendFailed() || markErr != nil {
+		if sendErr != nil || w.mode == probing || markErr != nil {
 			break
 		}
 	}
 	return cmp.Or(sendErr, starting.Wait(), marking.Wait())
 }
-
-func (w *worker) lastSendFailed() bool { return w.rowsMax == 1 }
 
 // read returns the next rows. The caller calls release when it no longer holds them, unless err is
 // set.
@@ -235,7 +243,7 @@ func (w *worker) send(ctx context.Context, p *permit, rows []store.Row) (map[sto
 
 	// A row is rejected only after a failure, when it goes alone through a sender with fresh
 	// settings.
-	alone := w.lastSendFailed()
+	alone := w.mode == probing
 
 	var failed bool
 	var fault error
@@ -252,11 +260,13 @@ func (w *worker) send(ctx context.Context, p *permit, rows []store.Row) (map[sto
 
 		if failed {
 			w.closeSender()
+			w.mode = probing
 			w.rowsMax = 1
 			return results, fault
 		}
 	}
 
+	w.mode = batching
 	w.rowsMax = min(2*w.rowsMax, roundRowsMax)
 	return results, nil
 }
