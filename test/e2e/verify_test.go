@@ -256,15 +256,6 @@ func TestVerifyNeedsChaosToFindMissingDeduplication(t *testing.T) {
 	}
 }
 
-// failing returns a broker whose response to a type of request is changed by fail.
-func failing[Request kmsg.Request, Response kmsg.Response](fail func(Request, Response)) brokershim.Handler {
-	return brokershim.On(func(req Request, _ brokershim.Forward) kmsg.Response {
-		resp := req.ResponseKind().(Response)
-		fail(req, resp)
-		return resp
-	})
-}
-
 // hanging returns a broker that never responds to a type of request.
 func hanging[Request kmsg.Request]() brokershim.Handler {
 	return brokershim.On(func(Request, brokershim.Forward) kmsg.Response { return nil })
@@ -288,10 +279,8 @@ func rejectingRetries() brokershim.Handler {
 
 // editingVersions returns a broker whose supported API versions are changed by edit.
 func editingVersions(edit func([]kmsg.ApiVersionsResponseApiKey) []kmsg.ApiVersionsResponseApiKey) brokershim.Handler {
-	return brokershim.On(func(req *kmsg.ApiVersionsRequest, forward brokershim.Forward) kmsg.Response {
-		resp := forward(req).(*kmsg.ApiVersionsResponse)
+	return brokershim.Edit(func(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsResponse) {
 		resp.ApiKeys = edit(resp.ApiKeys)
-		return resp
 	})
 }
 
@@ -308,15 +297,15 @@ func TestVerifyExplainsWhyItProvesNothing(t *testing.T) {
 		{"too few replicas", rejectingBatches(kerr.NotEnoughReplicas), "--timeout 200ms", `partition 0: no record was acknowledged`},
 		{"no permission to write", rejectingBatches(kerr.TopicAuthorizationFailed), "--duration 5m", `producers kept failing: TOPIC_AUTHORIZATION_FAILED`},
 		{"hanging fetch", hanging[*kmsg.FetchRequest](), "--timeout 500ms", `partition 0: the log was not read to its end`},
-		{"no permission to read", failing(func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+		{"no permission to read", brokershim.Answer(func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 			resp.ErrorCode = kerr.TopicAuthorizationFailed.Code
 		}),
 			"", `not read to its end: TOPIC_AUTHORIZATION_FAILED`},
 		{"rejected retries", rejectingRetries(), "--chaos", `no retry of a stored batch was acknowledged`},
-		{"no permission to create", failing(func(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
+		{"no permission to create", brokershim.Answer(func(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
 			resp.Topics = []kmsg.CreateTopicsResponseTopic{{Topic: req.Topics[0].Topic, ErrorCode: kerr.TopicAuthorizationFailed.Code}}
 		}), "", `create topic oncemq-verify-\S+: TOPIC_AUTHORIZATION_FAILED`},
-		{"no permission for idempotence", failing(func(_ *kmsg.InitProducerIDRequest, resp *kmsg.InitProducerIDResponse) {
+		{"no permission for idempotence", brokershim.Answer(func(_ *kmsg.InitProducerIDRequest, resp *kmsg.InitProducerIDResponse) {
 			resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
 		}), "", `start an idempotent producer: CLUSTER_AUTHORIZATION_FAILED`},
 		{"no idempotence", editingVersions(func(keys []kmsg.ApiVersionsResponseApiKey) []kmsg.ApiVersionsResponseApiKey {
@@ -371,7 +360,7 @@ func TestVerifyNamesTheTopicThatItLeaves(t *testing.T) {
 	t.Parallel()
 	kept := startVerify(t, sharedBroker(t).Addr(), "--duration 1ns -p 1 --keep-topic --json")
 	kept.finish(0, `"topic_deleted":false`, "kept topic oncemq-verify-")
-	refused := startVerify(t, shimmed(t, failing(func(_ *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse) {
+	refused := startVerify(t, shimmed(t, brokershim.Answer(func(_ *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse) {
 		resp.Topics = []kmsg.DeleteTopicsResponseTopic{{ErrorCode: kerr.TopicDeletionDisabled.Code}}
 	})), "--duration 1ns -p 1")
 	refused.finish(exitFailure, "PASSED", "TOPIC_DELETION_DISABLED", "remove it with `oncemq topic delete oncemq-verify-")
@@ -481,7 +470,7 @@ func TestVerifyReportsKeysAcrossPartitions(t *testing.T) {
 	if n, found := metrics.Sum("oncemq_dedup_conflicts_total"); n != 0 || !found {
 		t.Errorf("conflicts = %v, found = %v, want 0, so that no alert fires", n, found)
 	}
-	undeletable := startVerify(t, brokershim.Start(t, b.Addr(), failing(func(_ *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse) {
+	undeletable := startVerify(t, brokershim.Start(t, b.Addr(), brokershim.Answer(func(_ *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse) {
 		resp.Topics = []kmsg.DeleteTopicsResponseTopic{{ErrorCode: kerr.TopicDeletionDisabled.Code}}
 	})), "--idempotency-keys --duration 1ns -p 1")
 	undeletable.finish(exitFailure, `topic delete oncemq-verify-[-0-9a-f]+ `, `topic delete oncemq-verify-\S+-keys `)

@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/tools/bench"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 const benchHelp = `Measure the throughput and latency of a Kafka-compatible cluster. The command creates a topic of
@@ -227,20 +228,15 @@ func (v sizeValue[N]) String() string {
 // Type implements pflag.Value.
 func (sizeValue[N]) Type() string { return "size" }
 
-// abortedCleanupMax is the time that an aborted benchmark still has to delete its topic.
-const abortedCleanupMax = 2 * time.Second
-
 // runBench measures a cluster and prints the result. The end of ctx ends the measurement early, and
 // the end of abort ends the wait for its last records.
 func runBench(ctx, abort context.Context, env cmdutil.Env, o benchOptions) error {
 	n := env.Reporter()
-	// This explains a wrong address at once, where the session would retry until its timeout.
-	c, err := cmdutil.ConnectToNodes(ctx, o.cluster, n)
+	security, err := checkConnection(ctx, o.cluster, n)
 	if err != nil {
 		return err
 	}
-	c.Close()
-	o.Brokers, o.ClientOptions = o.cluster.Addresses, c.Brokers.Security.Options()
+	o.Brokers, o.ClientOptions = o.cluster.Addresses, security.Options()
 
 	if o.Mode == bench.Consume && o.Topic == "" {
 		n.Printf("filling a topic with %s", cmdutil.FormatBytes(float64(o.FillBytes)))
@@ -249,7 +245,7 @@ func runBench(ctx, abort context.Context, env cmdutil.Env, o benchOptions) error
 	session, err := bench.Open(ctx, o.Config)
 	endStatus()
 	if err != nil {
-		if _, leftover := errors.AsType[*bench.LeftoverError](err); ctx.Err() != nil && !leftover {
+		if _, leftover := errors.AsType[*workload.LeftoverError](err); ctx.Err() != nil && !leftover {
 			err = fmt.Errorf("%w: nothing was measured", cmdutil.ErrInterrupted)
 		}
 		return explainLeftover(err, o.cluster)
@@ -271,9 +267,8 @@ func runBench(ctx, abort context.Context, env cmdutil.Env, o benchOptions) error
 			n.Printf("warning: the cluster or this machine did not keep up with --rate, so latency grows with --duration")
 		}
 	}
-	cleanup, cancel := context.WithCancel(context.WithoutCancel(abort))
+	cleanup, cancel := workload.WithGrace(abort)
 	defer cancel()
-	defer context.AfterFunc(abort, func() { time.AfterFunc(abortedCleanupMax, cancel) })()
 	return explainLeftover(errors.Join(err, session.Close(cleanup)), o.cluster)
 }
 
@@ -285,20 +280,13 @@ func missedRate(r *bench.Result) bool {
 	return !broken && r.DurationMs >= 1000 && due >= 100*float64(r.Burst) && float64(r.Produce.Records) < 0.9*due
 }
 
-func explainLeftover(err error, brokers cmdutil.Brokers) error {
-	if leftover, ok := errors.AsType[*bench.LeftoverError](err); ok {
-		return errors.Join(err, leftoverAdvice(leftover.Topic, brokers))
-	}
-	return err
-}
-
 // showBenchProgress shows the session's progress until the returned function is called: each second
 // as a status line on a terminal, and otherwise as a line every 1 to 10 seconds.
 func showBenchProgress(n *cmdutil.Reporter, session *bench.Session, load bench.Load) (end func()) {
 	var previous bench.Progress
 	show, interval := n.SetStatus, time.Second
 	if !n.Terminal {
-		show, interval = func(line string) { n.Printf("%s", line) }, min(max(load.Duration/10, time.Second), 10*time.Second)
+		show, interval = func(line string) { n.Printf("%s", line) }, progressInterval(load.Duration)
 	}
 	return cmdutil.Every(interval, func() {
 		if p, running := session.Progress(); running {

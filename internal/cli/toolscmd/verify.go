@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/tools/verify"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 // Limits of the flags of verify.
@@ -44,8 +45,8 @@ A second topic, with dedup.scope=topic and dedup.conflict=dead-letter, checks ke
 partitions: racing copies, a new partition, no record key, the header Idempotency-Key, a conflict,
 lookup and the counters. This creates the internal topic __dedup_conflicts if the cluster lacks it.
 That topic remains after the run, and keeps the conflict until it is trimmed.
-These checks need cluster version 3, and the new partition needs the right to alter the topic.
-Without that, the report lists them as NOT CHECKED, and the exit code covers only the others.
+The new partition needs the right to alter the topic. The report lists a check that the cluster does
+not allow as NOT CHECKED, and the exit code covers only the others.
 
 With --transactions, six producers write to several partitions in transactions, consume the topic
 and commit their offsets in them. They also abort, are restarted and are fenced. Three use the old
@@ -154,34 +155,28 @@ func checkVerifyFlags(cmd *cobra.Command, o verifyOptions, seed int64) error {
 // run.
 func runVerify(ctx, abort context.Context, env cmdutil.Env, o verifyOptions) error {
 	n := env.Reporter()
-	// This explains a wrong address at once, where the run would retry until its timeout.
-	c, err := cmdutil.ConnectToNodes(ctx, o.cluster, n)
+	security, err := checkConnection(ctx, o.cluster, n)
 	if err != nil {
 		return err
 	}
-	c.Close()
-	o.Brokers, o.Security = o.cluster.Addresses, c.Brokers.Security
+	o.Brokers, o.Security = o.cluster.Addresses, security
 
 	o.Topic.Name = fmt.Sprintf("%s%s-%012x", adminapi.VerifyTopicPrefix, env.Now().UTC().Format("20060102-150405"), int64(env.Random()*(1<<48)))
 	o.Logf = n.Printf
-	var progress verify.Progress
+	var progress workload.Progress
 	endProgress := showVerifyProgress(n, env.Now, o.Duration, &progress)
 	endNotice := context.AfterFunc(ctx, func() { n.Printf("stopping: checking what was written; interrupt again to abort") })
 	report, err := verify.Run(abort, ctx, o.Options, &progress)
 	endNotice()
 	endProgress()
 
-	leftover, _ := errors.AsType[*verify.LeftoverError](err)
 	if report == nil && ctx.Err() != nil {
-		if err = fmt.Errorf("%w: nothing was checked", cmdutil.ErrInterrupted); leftover != nil {
+		leftover, remains := errors.AsType[*workload.LeftoverError](err)
+		if err = fmt.Errorf("%w: nothing was checked", cmdutil.ErrInterrupted); remains {
 			err = errors.Join(err, leftover)
 		}
 	}
-	if leftover != nil {
-		for _, topic := range leftover.Topics {
-			err = errors.Join(err, leftoverAdvice(topic, o.cluster))
-		}
-	}
+	err = explainLeftover(err, o.cluster)
 	if report == nil {
 		return err
 	}
@@ -191,7 +186,7 @@ func runVerify(ctx, abort context.Context, env cmdutil.Env, o verifyOptions) err
 
 // showVerifyProgress shows the counts until the returned function is called: as a status line on a
 // terminal, and otherwise as a line every 1 to 10 seconds, depending on the duration.
-func showVerifyProgress(n *cmdutil.Reporter, now func() time.Time, duration time.Duration, p *verify.Progress) (end func()) {
+func showVerifyProgress(n *cmdutil.Reporter, now func() time.Time, duration time.Duration, p *workload.Progress) (end func()) {
 	text := func(took time.Duration) string {
 		acknowledged := p.Acknowledged.Load() // before Sent, so that it is never higher
 		return fmt.Sprintf("%.0f s: %s sent, %s acknowledged, %s read back",
@@ -201,5 +196,5 @@ func showVerifyProgress(n *cmdutil.Reporter, now func() time.Time, duration time
 		return n.Watch(text)
 	}
 	start := now()
-	return cmdutil.Every(min(max(duration/10, time.Second), 10*time.Second), func() { n.Printf("%s", text(now().Sub(start))) }, func() {})
+	return cmdutil.Every(progressInterval(duration), func() { n.Printf("%s", text(now().Sub(start))) }, func() {})
 }

@@ -17,10 +17,10 @@ func TestEachViolationOfShareGroupsIsShownAndFails(t *testing.T) {
 		sharehistory.CountNotRising: "wrong delivery count", sharehistory.FalseDeadLetter: "needless dead letter",
 		sharehistory.WrongRecord: "wrong record",
 	} {
-		result := newVerifyResult(&verify.Report{
-			ShareGroups: new(shareload.Counts), Violations: map[history.Kind]int{kind: 3},
-			Evidence: []verify.Evidence{{Kind: kind, Partition: 2, ProducerID: -1, Sequence: -1, Detail: "offset 7 is wrong"}},
-		}, verifyOptions{})
+		report := &verify.Report{ShareGroups: new(shareload.Counts)}
+		report.Add(kind, 2, nil, "offset 7 is wrong")
+		report.Count(kind, 2)
+		result := newVerifyResult(report, verifyOptions{})
 
 		if err := result.err(); err == nil || err.Error() != "verification failed: "+label+" 3" {
 			t.Errorf("%s: error = %v, want one that counts %q", kind, err, label)

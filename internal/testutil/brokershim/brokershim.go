@@ -108,6 +108,24 @@ func On[Request kmsg.Request](handle func(Request, Forward) kmsg.Response) Handl
 	}
 }
 
+// Answer returns a Handler that lets fill make up the response to each request of one type.
+func Answer[Request kmsg.Request, Response kmsg.Response](fill func(Request, Response)) Handler {
+	return On(func(req Request, _ Forward) kmsg.Response {
+		resp := req.ResponseKind().(Response)
+		fill(req, resp)
+		return resp
+	})
+}
+
+// Edit returns a Handler that lets change edit the broker's response to each request of one type.
+func Edit[Request kmsg.Request, Response kmsg.Response](change func(Request, Response)) Handler {
+	return On(func(req Request, forward Forward) kmsg.Response {
+		resp := forward(req).(Response)
+		change(req, resp)
+		return resp
+	})
+}
+
 // Result is the outcome of one batch.
 type Result = kmsg.ProduceResponseTopicPartition
 
@@ -145,14 +163,12 @@ func Respond(code int16, offset int64) Result {
 
 // OnFetched returns a Handler that lets change edit each partition of a fetch response.
 func OnFetched(change func(*kmsg.FetchResponseTopicPartition)) Handler {
-	return On(func(req *kmsg.FetchRequest, forward Forward) kmsg.Response {
-		resp := forward(req).(*kmsg.FetchResponse)
+	return Edit(func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		for _, t := range resp.Topics {
 			for i := range t.Partitions {
 				change(&t.Partitions[i])
 			}
 		}
-		return resp
 	})
 }
 

@@ -197,7 +197,7 @@ func (s *Session) Topic() string { return s.cfg.Topic }
 func (s *Session) Acknowledged() int64 { return s.acknowledged.Load() }
 
 // Close closes the clients and deletes the topic, if the session created it and KeepTopic is not
-// set. Its only error is a *LeftoverError.
+// set. Its only error is a *workload.LeftoverError.
 func (s *Session) Close(ctx context.Context) error {
 	defer s.admin.Close()
 	for _, client := range s.producers {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/testutil/brokershim"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 	"github.com/oncemq/oncemq/oncemqtest"
 )
 
@@ -288,13 +289,11 @@ func TestCancellationDeletesTheTopic(t *testing.T) {
 
 func TestFailedDeletionNamesTheTopic(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig(brokershim.Start(t, oncemqtest.Start(t).Addrs()[0], brokershim.On(func(req *kmsg.DeleteTopicsRequest, _ brokershim.Forward) kmsg.Response {
-		resp := req.ResponseKind().(*kmsg.DeleteTopicsResponse)
+	cfg := testConfig(brokershim.Start(t, oncemqtest.Start(t).Addrs()[0], brokershim.Answer(func(req *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse) {
 		resp.Topics = []kmsg.DeleteTopicsResponseTopic{{Topic: req.Topics[0].Topic, ErrorCode: kerr.TopicDeletionDisabled.Code}}
-		return resp
 	})))
 	r, err := measureOnce(t.Context(), cfg)
-	if leftover, ok := errors.AsType[*LeftoverError](err); !ok || r == nil || leftover.Topic != r.Topic {
+	if leftover, ok := errors.AsType[*workload.LeftoverError](err); !ok || r == nil || leftover.Topics[0] != r.Topic {
 		t.Errorf("measureOnce = %+v, %v; want a result and a LeftoverError", r, err)
 	}
 }

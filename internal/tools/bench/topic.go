@@ -12,17 +12,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
-
-// LeftoverError reports that the session's topic could not be deleted.
-type LeftoverError struct {
-	Topic string
-	Err   error
-}
-
-func (e *LeftoverError) Error() string { return fmt.Sprintf("delete topic %s: %v", e.Topic, e.Err) }
-
-func (e *LeftoverError) Unwrap() error { return e.Err }
 
 // createTopic creates a topic whose name no other client uses. An interrupt does not cancel the
 // request, because the deletion could then overtake it.
@@ -119,7 +110,7 @@ func (s *Session) deleteTopic(ctx context.Context) error {
 		return err
 	})
 	if err != nil {
-		return &LeftoverError{s.cfg.Topic, err}
+		return new(workload.LeftoverError).Add(s.cfg.Topic, err)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 	"github.com/oncemq/oncemq/internal/tools/verify/txnhistory"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 // startKafka runs a single node of Apache Kafka until the test ends, and returns its address.
@@ -24,7 +25,7 @@ func TestApacheKafkaPasses(t *testing.T) {
 	brokers := startKafka(t)
 	for name, chaos := range map[string]bool{"plain": false, "chaos": true} {
 		o := shortRun(t, brokers...)
-		o.Topic, o.Duration, o.Chaos = Topic{Name: name, Partitions: 6}, 5*time.Second, chaos
+		o.Topic, o.Duration, o.Chaos = workload.Topic{Name: name, Partitions: 6}, 5*time.Second, chaos
 		report := mustRun(t, o)
 		mustPass(t, report)
 		t.Logf("%s: %d records, %+v", name, report.Read, report.Traffic)
@@ -35,7 +36,7 @@ func TestApacheKafkaPasses(t *testing.T) {
 // The same workload passes without delays, and the new protocol is not affected.
 func TestDelayedEndTxnTearsTransactionsInApacheKafka(t *testing.T) {
 	o := shortRun(t, startKafka(t)...)
-	o.Topic, o.Duration, o.Transactions = Topic{Name: "plain", Partitions: 6}, 5*time.Second, true
+	o.Topic, o.Duration, o.Transactions = workload.Topic{Name: "plain", Partitions: 6}, 5*time.Second, true
 	report := mustRun(t, o)
 	if len(report.Violations)+len(report.Inconclusive) > 0 || report.Transactions.CommittedNew == 0 {
 		t.Errorf("without delays: report = %+v, transactions = %+v, want a pass with both protocols", report, report.Transactions)

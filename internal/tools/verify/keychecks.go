@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/keylookup"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 // The results of a KeyCheck.
@@ -51,7 +52,7 @@ func (k *keyTopic) check(ctx context.Context) (checks []KeyCheck) {
 			c.Result, c.Text = NotChecked, err.Error()
 		default:
 			c.Result, c.Text = NotChecked, err.Error()
-			k.r.doubt("%v", err)
+			k.r.Doubt("%v", err)
 		}
 		checks = append(checks, c)
 	}
@@ -72,12 +73,12 @@ func (k *keyTopic) runChecks(ctx context.Context, add func(string, error)) error
 	if err := k.sendCopies(ctx); err != nil {
 		return err
 	}
-	c, err := newCluster(k.r.Options, k.r.Security.Dialer(responseTimeout), k.r.cluster.timeout, adminclient.Options()...)
+	c, err := k.r.NewClient(k.r.Security.Dialer(workload.ResponseTimeout), adminclient.Options()...)
 	if err != nil {
 		return err
 	}
-	defer c.client.Close()
-	reader, all := NewTopicReader(c.client, k.topic.Name, c.timeout), slices.Concat(k.acknowledged[:]...)
+	defer c.Close()
+	reader, all := NewTopicReader(c.Conns, k.topic.Name, k.r.Admin.Timeout), slices.Concat(k.acknowledged[:]...)
 	content, err := reader.Content(ctx, all)
 	if err != nil {
 		return err
@@ -111,7 +112,7 @@ func checkLookup(ctx context.Context, reader *TopicReader, content history.Topic
 	copies := content.Copies()
 	for c := range keyCases + 1 {
 		key := int64(c) * keysPerCase
-		found, err := keylookup.Find(ctx, reader.client, reader.topic, strconv.AppendInt(nil, key, 10))
+		found, err := keylookup.Find(ctx, reader.client.Conns, reader.topic.Name, strconv.AppendInt(nil, key, 10))
 		if err := cmp.Or(err, found.Incomplete); err != nil {
 			return "", fmt.Errorf("look up a key: %w", err)
 		}

@@ -5,22 +5,22 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 const (
-	// Each of the producers sends burstRecords of recordBytes to one partition at a time.
+	// Each of the producers sends burstRecords to one partition at a time.
 	producers    = 4
 	burstRecords = 5
-	recordBytes  = 100
 	// bufferedRecords limits a producer's records without an outcome.
 	bufferedRecords = 2000
 	// A failed producer is replaced after replaceInterval. That ends after maxReplacements, or after
@@ -29,78 +29,52 @@ const (
 	maxReplacements, maxFruitless = 100, 3
 )
 
-// chaosRates are the fault probabilities per request or response. A hang is rare, because it stalls
-// its producer until a timeout.
-var chaosRates = faultproxy.Rates{
-	faultproxy.DropAndClose: 0.02, faultproxy.DropAndHang: 0.001, faultproxy.TruncateRequest: 0.01, faultproxy.TruncateResponse: 0.01,
-	faultproxy.DelayRequest: 0.05, faultproxy.DelayResponse: 0.05, faultproxy.FragmentRequest: 0.05, faultproxy.FragmentResponse: 0.05,
-}
-
 // idempotenceErrors are the failures after which most clients resend batches in a form that no
 // broker can recognize. The producers of a run stop instead, so the log shows no duplicate.
-var idempotenceErrors = []error{kerr.OutOfOrderSequenceNumber, kerr.UnknownProducerID, errRenumbered, errNotIdempotent}
+var idempotenceErrors = []error{kerr.OutOfOrderSequenceNumber, kerr.UnknownProducerID, errRenumbered, workload.ErrNotIdempotent}
 
 // errUnacknowledged means that records were still outstanding at the timeout.
 var errUnacknowledged = errors.New("records are outstanding")
 
-// burstInterval returns the time between a producer's bursts, and the resulting records per second.
-func burstInterval(rate int, duration time.Duration) (time.Duration, float64) {
-	limited := min(float64(rate), MaxRecords/duration.Seconds())
-	return time.Duration(producers * burstRecords / limited * float64(time.Second)), limited
+// burstInterval returns the time between a producer's bursts.
+func burstInterval(o workload.Options) time.Duration {
+	return time.Duration(producers * burstRecords / o.LimitedRate() * float64(time.Second))
 }
 
-// load runs the producers until the duration has passed or stop ends, and waits for the outcomes of
-// their records. It returns how long they sent, and whether the cluster still responded at the end.
-func (r *run) load(ctx, stop context.Context) (took time.Duration, writable bool, err error) {
-	options := faultproxy.Options{Security: r.Security, Seed: r.Seed, OnRequest: r.tap.Request, MustDrop: r.watchResponse}
-	interval, rate := burstInterval(r.Rate, r.Duration)
-	if r.Chaos {
-		options.Rates = chaosRates
-		r.Logf("writing up to %.6g records/s for %v, with network faults from seed %d", rate, r.Duration, r.Seed)
-	} else {
-		r.Logf("writing up to %.6g records/s for %v", rate, r.Duration)
+// load runs the producers, and waits for the outcomes of their records. It reports whether the
+// cluster still responded at the end.
+func (r *run) load(ctx, stop context.Context) (writable bool, err error) {
+	if err := r.StartProxy(faultproxy.Options{OnRequest: r.tap.Request, MustDrop: r.watchResponse}); err != nil {
+		return false, err
 	}
-	if r.proxy, err = faultproxy.New(options); err != nil {
-		return 0, false, err
-	}
-	defer r.proxy.Close()
+	defer r.Proxy.Close() // so that no delayed request follows a marker
 
-	start := time.Now()
-	stop, cancel := context.WithTimeout(stop, r.Duration)
-	defer cancel()
-	ended := make(chan time.Duration, 1)
-	context.AfterFunc(stop, func() {
-		r.proxy.PauseFaults(true)
-		ended <- time.Since(start)
+	var unacknowledged atomic.Bool
+	r.RunLoad(stop, "writing", func(stop context.Context) {
+		err = workload.Each(producers, func(i int) error {
+			rng := rand.New(rand.NewPCG(r.Seed, uint64(i)))
+			err := r.keepProducing(ctx, stop, stream{rng, r.newKeyCursor(i, rng)})
+			if errors.Is(err, errUnacknowledged) {
+				unacknowledged.Store(true)
+			}
+			return err
+		})
 	})
-	var running sync.WaitGroup
-	results := make([]error, producers)
-	for i := range results {
-		rng := rand.New(rand.NewPCG(r.Seed, uint64(i)))
-		running.Go(func() { results[i] = r.keepProducing(ctx, stop, workload{rng, interval, r.newKeyCursor(i, rng)}) })
+
+	switch {
+	case ctx.Err() != nil:
+		return false, context.Cause(ctx)
+	case unacknowledged.Load():
+		r.Doubt("records were still unacknowledged %v after the last one was sent%s", r.Timeout, r.lastError())
+		return false, nil
+	case err != nil:
+		r.Doubt("producers kept failing: %v", err)
 	}
-	running.Wait()
-	cancel()
-	took = <-ended
-	if ctx.Err() != nil {
-		return 0, false, context.Cause(ctx)
-	}
-	for _, err := range results {
-		if errors.Is(err, errUnacknowledged) {
-			r.doubt("records were still unacknowledged %v after the last one was sent%s", r.Timeout, r.lastError())
-			return took, false, nil
-		}
-	}
-	for _, err := range results {
-		if err != nil {
-			r.doubt("producers kept failing: %v", err)
-			break
-		}
-	}
+
 	if r.Chaos {
-		err = r.sendScripted(ctx)
+		return true, r.sendScripted(ctx)
 	}
-	return took, true, err
+	return true, nil
 }
 
 // watchResponse passes a response to the wiretap and reports whether to drop it. With chaos, the
@@ -116,9 +90,9 @@ func (r *run) watchResponse(conn uint64, frame []byte) (drop bool) {
 }
 
 // clientOptions returns the options of a producer that connects directly.
-func (r *run) clientOptions() ClientOptions {
+func clientOptions(r *workload.Runner) ClientOptions {
 	return ClientOptions{
-		Brokers: r.Brokers, ID: clientID, Security: r.Security, Dial: r.Security.Dialer(responseTimeout),
+		Brokers: r.Brokers, ID: adminapi.VerifyClientID, Security: r.Security, Dial: r.Security.Dialer(workload.ResponseTimeout),
 		BatchBytes: 16 << 10, Buffered: bufferedRecords,
 		RequestTimeout: time.Second, TimeoutOverhead: time.Second, Backoff: 25 * time.Millisecond, MaxBackoff: 500 * time.Millisecond,
 	}
@@ -130,23 +104,22 @@ func (r *run) closeProducer(p *Producer) {
 	r.setID(p.name, p.ID())
 }
 
-// workload is what a producer and its successors send.
-type workload struct {
-	rng      *rand.Rand
-	interval time.Duration // between bursts
-	keys     *keyCursor    // nil in a run without keys
+// stream is what a producer and its successors send.
+type stream struct {
+	rng  *rand.Rand
+	keys *keyCursor // nil in a run without keys
 }
 
 // keepProducing runs one producer at a time until stop ends, and replaces one that fails, as an
 // application would. It returns errUnacknowledged, or the last failure if it gives up.
-func (r *run) keepProducing(ctx, stop context.Context, w workload) error {
-	options := r.clientOptions()
-	options.Dial = r.proxy.Dial
+func (r *run) keepProducing(ctx, stop context.Context, w stream) error {
+	options := clientOptions(r.Runner)
+	options.Dial = r.Proxy.Dial
 	for replacements, fruitless, restarted := 0, 0, false; ; {
 		p, err := NewProducer(r.names.Add(1), options, func(t Target, err error) {
 			if err == nil {
 				r.partitions[t.Partition].acknowledged.Add(1)
-				r.progress.Acknowledged.Add(1)
+				r.Acknowledged.Add(1)
 			}
 		})
 		if err != nil {
@@ -165,7 +138,7 @@ func (r *run) keepProducing(ctx, stop context.Context, w workload) error {
 		r.failed.Store(true)
 		r.Logf("warning: a producer failed, and its outstanding records may or may not be stored: %v", p.Err())
 		if slices.ContainsFunc(idempotenceErrors, func(target error) bool { return errors.Is(p.Err(), target) }) {
-			r.doubt("a producer lost its idempotence, so an application could write duplicates: %v", p.Err())
+			r.Doubt("a producer lost its idempotence, so an application could write duplicates: %v", p.Err())
 		}
 		fruitless++
 		if p.ID() >= 0 {
@@ -175,8 +148,7 @@ func (r *run) keepProducing(ctx, stop context.Context, w workload) error {
 			return p.Err()
 		}
 		replacements++
-		sleep(stop, replaceInterval)
-		if stop.Err() != nil {
+		if !delay.Sleep(stop, replaceInterval) {
 			return nil
 		}
 	}
@@ -184,8 +156,8 @@ func (r *run) keepProducing(ctx, stop context.Context, w workload) error {
 
 // produce sends records until stop ends, p fails or it returns errRestart. It starts with one
 // record for each partition, however short the run is.
-func (r *run) produce(ctx, stop context.Context, p *Producer, w workload) error {
-	sendOne := func(to *partition) bool { return p.Send(ctx, to.Target, recordBytes) }
+func (r *run) produce(ctx, stop context.Context, p *Producer, w stream) error {
+	sendOne := func(to *partition) bool { return p.Send(ctx, to.Target, workload.RecordBytes) }
 	if w.keys != nil {
 		w.keys.rewind()
 		sendOne = func(to *partition) bool { return w.keys.send(ctx, p, to) }
@@ -194,13 +166,13 @@ func (r *run) produce(ctx, stop context.Context, p *Producer, w workload) error 
 		// A full buffer skips the record, because Send would block beyond stop.
 		if p.client.BufferedProduceRecords() < bufferedRecords && sendOne(to) {
 			to.sent.Add(1)
-			r.progress.Sent.Add(1)
+			r.Sent.Add(1)
 		}
 	}
 	for _, to := range r.partitions {
 		send(to)
 	}
-	ticker := time.NewTicker(w.interval)
+	ticker := time.NewTicker(burstInterval(r.Options))
 	defer ticker.Stop()
 	for p.Err() == nil {
 		select {
@@ -214,26 +186,13 @@ func (r *run) produce(ctx, stop context.Context, p *Producer, w workload) error 
 				return errRestart
 			}
 		case <-stop.Done():
-			return r.flush(ctx, p)
+			if !r.Flush(ctx, p.client) {
+				return errUnacknowledged
+			}
+			return nil
 		}
 	}
 	return nil
-}
-
-// flush waits for the outcomes of p's records, for as long as their number falls.
-func (r *run) flush(ctx context.Context, p *Producer) error {
-	for {
-		before := p.client.BufferedProduceRecords()
-		limited, cancel := context.WithTimeout(ctx, r.Timeout)
-		err := p.Flush(limited)
-		cancel()
-		switch {
-		case err == nil:
-			return nil
-		case ctx.Err() != nil || p.client.BufferedProduceRecords() == before:
-			return errUnacknowledged
-		}
-	}
 }
 
 // KeyHeader is the default dedup.header, under which Producer.SendKey sends a key.
@@ -241,11 +200,8 @@ const KeyHeader = "idempotency-key"
 
 // keyConfigs makes a topic use idempotency keys, and keep them for longer than any run. The markers
 // at the end of a run have no key.
-var keyConfigs = []kmsg.CreateTopicsRequestTopicConfig{
-	{Name: "dedup.by", Value: new("header")},
-	{Name: "dedup.header", Value: new(KeyHeader)},
-	{Name: "dedup.missing", Value: new("store")},
-	{Name: "dedup.window.ms", Value: new("2592000000")},
+var keyConfigs = map[string]string{
+	"dedup.by": "header", "dedup.header": KeyHeader, "dedup.missing": "store", "dedup.window.ms": "2592000000",
 }
 
 const (
@@ -273,7 +229,7 @@ type keyCursor struct {
 
 // newKeyCursor returns the cursor of the i-th producer, or nil if the run has no keys.
 func (r *run) newKeyCursor(i int, rng *rand.Rand) *keyCursor {
-	if !r.Keys {
+	if !r.keyed {
 		return nil
 	}
 	// The first names belong to producers of the load, so no marker has them.
@@ -298,5 +254,5 @@ func (c *keyCursor) send(ctx context.Context, p *Producer, to *partition) bool {
 		*next++
 	}
 	key := history.Value{Producer: c.sequence, Number: number}
-	return p.SendKey(ctx, to.Target, to.keys, key, recordBytes, func() { reached.Store(max(reached.Load(), number)) })
+	return p.SendKey(ctx, to.Target, to.keys, key, workload.RecordBytes, func() { reached.Store(max(reached.Load(), number)) })
 }

@@ -2,7 +2,6 @@ package verify
 
 import (
 	"bytes"
-	"context"
 	"slices"
 	"strings"
 	"testing"
@@ -15,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokershim"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 	"github.com/oncemq/oncemq/oncemqtest"
 )
 
@@ -22,18 +22,9 @@ func TestKeysPassWithRestartsAndFaults(t *testing.T) {
 	t.Parallel()
 	o := shortRun(t, oncemqtest.Start(t).Addrs()...)
 	o.Keys, o.Chaos, o.Duration, o.Rate, o.Topic.Partitions = true, true, time.Minute, 8000, 2
-	stop, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	var progress Progress
-	go func() {
-		for progress.Acknowledged.Load() < 2000 && stop.Err() == nil {
-			sleep(stop, 5*time.Millisecond)
-		}
-		cancel()
-	}()
-	r, err := Run(t.Context(), stop, o, &progress)
-	if err != nil || len(r.Violations)+len(r.Inconclusive) > 0 || r.Repeats == 0 || r.Read < r.Acknowledged-r.Repeats {
-		t.Fatalf("report = %+v, error = %v, want a pass with repeated keys", r, err)
+	r := mustRunUntil(t, o, func(p *workload.Progress) bool { return p.Acknowledged.Load() >= 2000 })
+	if len(r.Violations)+len(r.Inconclusive) > 0 || r.Repeats == 0 || r.Read < r.Acknowledged-r.Repeats {
+		t.Fatalf("report = %+v, want a pass with repeated keys", r)
 	}
 	if checksWith(r, CheckPassed) != strings.Join(keyCheckNames, " ") {
 		t.Errorf("key checks = %+v, want all passed", r.KeyChecks)
@@ -49,12 +40,10 @@ func TestKeysFailOnBrokerThatIgnoresThem(t *testing.T) {
 		return forward(req)
 	})
 	// Without a fatal error, the run would wait its whole timeout for counters that never come.
-	rejectCounters := brokershim.On(func(req *kmsg.ListOffsetsRequest, forward brokershim.Forward) kmsg.Response {
-		resp := forward(req).(*kmsg.ListOffsetsResponse)
+	rejectCounters := brokershim.Edit(func(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 		if wire.RequestsKeyStats(req) {
 			resp.Topics[0].Partitions[0].ErrorCode = kerr.InvalidRequest.Code
 		}
-		return resp
 	})
 	o := shortRun(t, shimmed(t, brokershim.Chain(ignoreSettings, rejectCounters)))
 	o.Keys = true
@@ -67,24 +56,20 @@ func TestKeysFailOnBrokerThatIgnoresThem(t *testing.T) {
 
 func TestKeysFailOnBrokerThatRejectsTheSetting(t *testing.T) {
 	t.Parallel()
-	o := shortRun(t, shimmed(t, brokershim.On(func(req *kmsg.CreateTopicsRequest, _ brokershim.Forward) kmsg.Response {
-		resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
+	o := shortRun(t, shimmed(t, brokershim.Answer(func(_ *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
 		resp.Topics = []kmsg.CreateTopicsResponseTopic{{ErrorCode: kerr.InvalidConfig.Code, ErrorMessage: new("Unknown topic config name: dedup.by")}}
-		return resp
 	})))
 	o.Keys = true
-	if r, err := Run(t.Context(), t.Context(), o, new(Progress)); r != nil || err == nil || !strings.Contains(err.Error(), "with idempotency keys: INVALID_CONFIG") {
-		t.Errorf("report = %+v, error = %v, want the rejection", r, err)
-	}
+	mustFail(t, o, "with idempotency keys: INVALID_CONFIG")
 }
 
 func TestKeysFailOnBrokerThatDropsNewOnes(t *testing.T) {
 	t.Parallel()
-	victim := history.AppendPayload(nil, history.Value{Producer: 2}, recordBytes)
+	victim := workload.Payload(history.Value{Producer: 2})
 	o := shortRun(t, shimmed(t, brokershim.On(func(req *kmsg.ProduceRequest, forward brokershim.Forward) kmsg.Response {
 		// The key of the other sequence takes the place of the new one.
 		if p := &req.Topics[0].Partitions[0]; bytes.Contains(p.Records, victim) {
-			p.Records = bytes.Replace(p.Records, victim, history.AppendPayload(nil, history.Value{Producer: 1}, recordBytes), 1)
+			p.Records = bytes.Replace(p.Records, victim, workload.Payload(history.Value{Producer: 1}), 1)
 			p.Records = bytes.Replace(p.Records, []byte("2:0"), []byte("1:0"), 1)
 			rawclient.Seal(p.Records)
 		}

@@ -1,16 +1,21 @@
 package verify
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 // logReader decodes and collects what one partition serves.
@@ -28,6 +33,43 @@ type skippedRange struct {
 	start, end batch.Offset
 	after      int   // number of records read before it
 	corrupt    error // nil for a control batch
+}
+
+// fetchWait is how long a leader may wait for records.
+const fetchWait = 50 * time.Millisecond
+
+// fetch gets the next batches of a partition from its leader. It uses no consumer, which would hide
+// skipped offsets and stop at a corrupt batch.
+func (l *logReader) fetch(ctx context.Context, c *workload.Client, topic rawclient.Topic, partition int32) error {
+	p, err := c.Fetch(ctx, rawclient.FetchRequest(0, topic, partition, l.next, fetchWait), workload.FetchBytes)
+	if errors.Is(err, kerr.OffsetOutOfRange) {
+		return l.skipToLogStart(ctx, c, topic, partition)
+	}
+	if err != nil {
+		return err
+	}
+
+	l.highWatermark = batch.Offset(p.HighWatermark)
+	return l.add(p.RecordBatches, c.Decompressor())
+}
+
+// skipToLogStart continues at the log start offset, if the records before it were deleted.
+func (l *logReader) skipToLogStart(ctx context.Context, c *workload.Client, topic rawclient.Topic, partition int32) error {
+	const earliest = -2
+	leader := workload.Leader(topic.Name, partition)
+	resp, err := workload.Send[*kmsg.ListOffsetsResponse](ctx, c, leader, rawclient.ListOffsetsRequest(0, topic, partition, earliest))
+	if err != nil {
+		return err
+	}
+
+	start := batch.Offset(resp.Topics[0].Partitions[0].Offset)
+	if start <= l.next {
+		c.Forget(leader)
+		return fmt.Errorf("offset %d: %w", l.next, kerr.OffsetOutOfRange)
+	}
+	l.next = start
+	l.highWatermark = max(l.highWatermark, start)
+	return nil
 }
 
 // add decodes the batches of a fetch response. A truncated last batch is fetched again.
@@ -50,7 +92,7 @@ func (l *logReader) add(data []byte, decompressor kgo.Decompressor) error {
 func (l *logReader) addBatch(raw []byte, from batch.Offset, decompressor kgo.Decompressor) {
 	start := batch.Offset(binary.BigEndian.Uint64(raw))
 	// No record is smaller than a byte, which limits what a corrupt count can skip.
-	end := start + 1 + batch.Offset(min(binary.BigEndian.Uint32(raw[rawclient.FieldLastOffsetDelta:]), maxBatchBytes))
+	end := start + 1 + batch.Offset(min(binary.BigEndian.Uint32(raw[rawclient.FieldLastOffsetDelta:]), workload.MaxBatchBytes))
 	if end <= from {
 		return
 	}
@@ -69,15 +111,11 @@ func (l *logReader) addBatch(raw []byte, from batch.Offset, decompressor kgo.Dec
 	}
 	valid := 0 // records of this batch so far
 	parse := func(payload []byte) (history.Value, error) {
-		if len(payload) != recordBytes {
-			return history.Value{}, fmt.Errorf("payload has %d bytes, want %d", len(payload), recordBytes)
+		value, err := workload.ParsePayload(payload)
+		if err == nil {
+			valid++
 		}
-		value, err := history.ParsePayload(payload)
-		if err != nil {
-			return value, errors.New("payload differs from what was sent")
-		}
-		valid++
-		return value, nil
+		return value, err
 	}
 	l.records = AppendRecords(l.records, decoded, from, parse, func(offset batch.Offset, err error) {
 		l.skipped = append(l.skipped, skippedRange{offset, offset + 1, len(l.records) + valid, err})

@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 // The kinds of violation for an acknowledged batch that the broker had to reject.
@@ -46,22 +47,24 @@ func (r *run) sendProbes(ctx context.Context, p *partition, first rawclient.Batc
 		value := history.Value{Producer: r.names.Add(1), Number: int64(probe.sequence)}
 		r.setID(value.Producer, first.ProducerID)
 		b := first
-		b.Epoch, b.Sequence, b.Records = b.Epoch+probe.epoch, probe.sequence, [][]byte{history.AppendPayload(nil, value, recordBytes)}
+		b.Epoch, b.Sequence, b.Records = b.Epoch+probe.epoch, probe.sequence, [][]byte{workload.Payload(value)}
 		acknowledged, rejected := p.invoke(value)
-		offset, err := r.cluster.produce(ctx, p.Target, b.Bytes())
+		offset, err := produceBatch(ctx, r.Admin, r.topic, p.Partition, b.Bytes())
 		if slices.ContainsFunc(probe.rejections, func(target error) bool { return errors.Is(err, target) }) {
 			rejected()
 			continue
 		}
-		r.progress.Sent.Add(1)
+		r.Sent.Add(1)
 		if err != nil {
 			return fmt.Errorf("unexpected result for %s: %w", probe.what, err)
 		}
 		acknowledged(offset)
-		r.progress.Acknowledged.Add(1)
+		r.Acknowledged.Add(1)
 		if probe.rejections != nil {
-			p.accepted = append(p.accepted, Evidence{probe.violation, p.Partition, b.ProducerID, b.Sequence,
-				"was acknowledged, but " + probe.what + " must be rejected", nil})
+			p.accepted = append(p.accepted, history.Evidence{
+				Kind: probe.violation, Partition: p.Partition, ProducerID: b.ProducerID, Sequence: b.Sequence,
+				Detail: "was acknowledged, but " + probe.what + " must be rejected",
+			})
 		}
 	}
 	return nil

@@ -1,7 +1,6 @@
 package verify
 
 import (
-	"context"
 	"errors"
 	"io"
 	"log/slog"
@@ -22,12 +21,12 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/localcluster"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 // Each broker deduplicates and loses nothing, but mishandles the batches that it must reject.
 func TestBrokerMustRejectGapsAndStaleEpochs(t *testing.T) {
 	t.Parallel()
-	type counts = map[history.Kind]int
 	gap, stale := kerr.OutOfOrderSequenceNumber.Code, kerr.InvalidProducerEpoch.Code
 	for name, test := range map[string]struct {
 		correct, given int16
@@ -82,8 +81,7 @@ func TestOnlyAnApplicationsGapRaisesAlarms(t *testing.T) {
 	must(err)
 	defer local.Close()
 	logged := func(text string) bool {
-		all, err := os.ReadFile(log.Name())
-		must(err)
+		all, _ := os.ReadFile(log.Name())
 		return strings.Contains(string(all), text)
 	}
 
@@ -91,20 +89,9 @@ func TestOnlyAnApplicationsGapRaisesAlarms(t *testing.T) {
 	must(err)
 
 	// The run lasts until the broker has seen a truncated request.
-	stop, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	go func() {
-		for ; stop.Err() == nil; sleep(stop, 10*time.Millisecond) {
-			if all, _ := os.ReadFile(log.Name()); strings.Contains(string(all), "truncated request") {
-				cancel()
-			}
-		}
-	}()
 	o := shortRun(t, local.Addrs()...)
 	o.Topic.Name, o.Chaos, o.KeepTopic, o.Duration = adminapi.VerifyTopicPrefix+"1", true, true, 5*time.Minute
-	report, err := Run(t.Context(), stop, o, new(Progress))
-	must(err)
-	mustPass(t, report)
+	mustPass(t, mustRunUntil(t, o, func(*workload.Progress) bool { return logged("truncated request") }))
 	all, err := os.ReadFile(log.Name())
 	must(err)
 	for line := range strings.Lines(string(all[len(started):])) {
@@ -118,18 +105,21 @@ func TestOnlyAnApplicationsGapRaisesAlarms(t *testing.T) {
 
 	// Neither the client ID nor the topic is enough to prevent the warning.
 	must(local.CreateTopic(t.Context(), "payments", 1, nil))
-	for id, topic := range map[string]string{"app": o.Topic.Name, clientID: "payments"} {
+	for id, name := range map[string]string{"app": o.Topic.Name, adminapi.VerifyClientID: "payments"} {
 		client, err := kgo.NewClient(kgo.SeedBrokers(o.Brokers...), kgo.ClientID(id))
 		must(err)
 		defer client.Close()
-		c := &cluster{client, time.Minute}
-		b, err := c.initProducer(t.Context())
+		c := &workload.Client{Conns: client, Timeout: time.Minute}
+		b, err := c.InitProducer(t.Context())
 		must(err)
 		b.Records = [][]byte{nil}
-		_, err = c.produce(t.Context(), Target{Topic: topic}, b.Bytes())
+		described, _, err := c.Leaders(t.Context(), name)
+		must(err)
+		topic := rawclient.Topic{Name: name, ID: described.TopicID}
+		_, err = produceBatch(t.Context(), c, topic, 0, b.Bytes())
 		must(err)
 		b.Sequence = 2
-		if _, err := c.produce(t.Context(), Target{Topic: topic}, b.Bytes()); !errors.Is(err, kerr.OutOfOrderSequenceNumber) {
+		if _, err := produceBatch(t.Context(), c, topic, 0, b.Bytes()); !errors.Is(err, kerr.OutOfOrderSequenceNumber) {
 			t.Fatalf("gap of %s: error = %v", id, err)
 		}
 	}

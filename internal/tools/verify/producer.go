@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 // ClientOptions configures an idempotent franz-go client. ID, Security, Dial and MaxBackoff are
@@ -80,10 +81,7 @@ type Target struct {
 // String returns TOPIC/PARTITION.
 func (t Target) String() string { return fmt.Sprintf("%s/%d", t.Topic, t.Partition) }
 
-var (
-	errNotIdempotent = errors.New("the broker issued no producer ID")
-	errRenumbered    = errors.New("the client renumbered its batches under a new epoch")
-)
+var errRenumbered = errors.New("the client renumbered its batches under a new epoch")
 
 // Producer sends unique records with franz-go and enters them in the histories. It numbers the
 // records of each partition from 0, so a record's number is also its sequence number.
@@ -218,7 +216,7 @@ func acknowledge(h *history.History, id history.SendID, offset batch.Offset) {
 func (p *Producer) checkIdentity(id batch.ProducerID, epoch batch.Epoch) error {
 	switch {
 	case id < 0:
-		return errNotIdempotent
+		return workload.ErrNotIdempotent
 	case p.id >= 0 && (id != p.id || epoch != p.epoch):
 		return errRenumbered
 	}

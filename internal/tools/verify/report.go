@@ -5,99 +5,29 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
-	"github.com/oncemq/oncemq/internal/tools/verify/shareload"
-	"github.com/oncemq/oncemq/internal/tools/verify/txnload"
-	"github.com/oncemq/oncemq/internal/tools/verify/wiretap"
 )
 
 // Corrupt is the kind of violation for a stored record that cannot be decoded.
 const Corrupt history.Kind = "corrupt"
 
-// maxEvidence limits the evidence per kind of violation.
-const maxEvidence = 5
-
-// Report is the result of a run.
-type Report struct {
-	Topic        Topic
-	TopicDeleted bool
-	Duration     time.Duration // of the load
-	Stopped      bool          // the load was ended early
-
-	Sent, Acknowledged, Read int64 // records, including the markers
-	Repeats                  int64 // with keys: acknowledged records whose key was acknowledged before
-	Traffic                  wiretap.Traffic
-	Faults                   faultproxy.Counts
-	Transactions             *txnload.Counts   // nil without Options.Transactions
-	ShareGroups              *shareload.Counts // nil without Options.ShareGroups
-
-	Violations   map[history.Kind]int // only the kinds that occurred
-	Evidence     []Evidence           // the first few of each kind
-	Inconclusive []string             // reasons why the absence of violations proves nothing
-	KeyChecks    []KeyCheck           // with keys; a failed one is not among the Violations
-}
-
-// Evidence describes one violation.
-type Evidence struct {
-	Kind      history.Kind
-	Partition int32
-	// ProducerID and Sequence identify the record. Each is -1 if it is unknown.
-	ProducerID batch.ProducerID
-	Sequence   batch.Sequence
-	Detail     string         // a sentence about that record without its subject, or a whole one
-	Offsets    []batch.Offset // those that Detail names, in that order
-}
-
-// String formats the evidence on one line.
-func (e Evidence) String() string {
-	subject := ""
-	if e.ProducerID >= 0 {
-		subject = fmt.Sprintf("producer ID %d ", e.ProducerID)
-	}
-	if e.Sequence >= 0 {
-		subject += fmt.Sprintf("sequence %d ", e.Sequence)
-	}
-	return fmt.Sprintf("partition %d: %s%s", e.Partition, subject, e.Detail)
-}
-
-func (r *Report) count(kind history.Kind, n int) {
-	if n > 0 {
-		r.Violations[kind] += n
-	}
-}
-
-// show keeps e unless its kind has enough evidence.
-func (r *Report) show(e Evidence) {
-	shown := 0
-	for _, other := range r.Evidence {
-		if other.Kind == e.Kind {
-			shown++
-		}
-	}
-	if shown < maxEvidence {
-		r.Evidence = append(r.Evidence, e)
-	}
-}
-
-// report checks the histories and the traffic. All producers must be closed.
-func (r *run) report() *Report {
-	report := &Report{
-		Topic: r.Topic, Sent: r.progress.Sent.Load(), Acknowledged: r.progress.Acknowledged.Load(), Read: r.progress.Read.Load(),
-		Traffic: r.tap.Traffic(clientID), Faults: r.proxy.Counts(), Violations: make(map[history.Kind]int),
-	}
+// judge checks the histories and the traffic. All producers must be closed.
+func (r *run) judge(report *Report) {
+	report.Traffic = r.tap.Traffic(adminapi.VerifyClientID)
 	for _, p := range r.partitions {
 		r.checkPartition(p, report)
 	}
-	report.count(history.Contradicted, report.Traffic.Contradicted)
+	r.Findings.Count(history.Contradicted, report.Traffic.Contradicted)
 	for _, c := range r.tap.Contradictions() {
-		report.show(Evidence{history.Contradicted, c.Partition, c.ProducerID, c.Sequence,
-			fmt.Sprintf("was acknowledged at offset %d, its retry at %d", c.Original, c.Retry), []batch.Offset{c.Original, c.Retry}})
+		r.Findings.Show(history.Evidence{
+			Kind: history.Contradicted, Partition: c.Partition, ProducerID: c.ProducerID, Sequence: c.Sequence,
+			Detail: fmt.Sprintf("was acknowledged at offset %d, its retry at %d", c.Original, c.Retry), Offsets: []batch.Offset{c.Original, c.Retry},
+		})
 	}
 	r.doubtPartitions(func(p *partition) string {
 		if p.acknowledged.Load() > 0 {
@@ -117,20 +47,14 @@ func (r *run) report() *Report {
 		}
 		return p.scriptedErr.Error()
 	})
-	if r.Chaos && report.Traffic.Deduplicated+report.Traffic.Contradicted == 0 {
-		r.doubt("no retry of a stored batch was acknowledged")
-	}
-	if r.Keys && report.Repeats == 0 {
-		r.doubt("no key was acknowledged twice")
-	}
+	r.Require(!r.Chaos || report.Traffic.Deduplicated+report.Traffic.Contradicted > 0, "no retry of a stored batch was acknowledged")
+	r.Require(!r.keyed || report.Repeats > 0, "no key was acknowledged twice")
 	if n := report.Traffic.WithoutOffset; n > 0 {
-		r.doubt("acknowledgments without an offset: %d", n)
+		r.Doubt("acknowledgments without an offset: %d", n)
 	}
-	report.Inconclusive = r.inconclusive
-	return report
 }
 
-// checkPartition adds a partition's violations to the report.
+// checkPartition adds a partition's violations to the findings, and its repeats to the report.
 func (r *run) checkPartition(p *partition, report *Report) {
 	result := r.checkHistory(p)
 	report.Repeats += int64(result.Repeats)
@@ -144,13 +68,13 @@ func (r *run) checkPartition(p *partition, report *Report) {
 		history.WrongOffset: result.WrongOffset, history.Phantom: result.Phantom, history.Gap: result.Gap,
 		history.Divergent: result.Divergent, history.Stale: result.Stale,
 	} {
-		report.count(kind, n)
+		r.Findings.Count(kind, n)
 	}
 	for _, example := range result.Examples {
-		e := Evidence{example.Kind, p.Partition, -1, -1, example.Detail, example.Offsets}
+		e := history.Evidence{Kind: example.Kind, Partition: p.Partition, ProducerID: -1, Sequence: -1, Detail: example.Detail, Offsets: example.Offsets}
 		switch {
 		case example.Value == nil:
-		case r.Keys:
+		case r.keyed:
 			e.Detail = fmt.Sprintf("key %s %s", example.Value.IdempotencyKey(), e.Detail)
 		default:
 			e.Sequence = batch.Sequence(example.Value.Number)
@@ -158,17 +82,16 @@ func (r *run) checkPartition(p *partition, report *Report) {
 				e.ProducerID = id
 			}
 		}
-		report.show(e)
+		r.Findings.Show(e)
 	}
 	for _, e := range p.accepted {
-		report.count(e.Kind, 1)
-		report.show(e)
+		r.Findings.Count(e.Kind, 1)
+		r.Findings.Show(e)
 	}
 	for _, s := range p.log.skipped {
 		if s.corrupt != nil {
-			report.count(Corrupt, int(s.end-s.start))
-			report.show(Evidence{Corrupt, p.Partition, -1, -1,
-				fmt.Sprintf("offset %d is unreadable: %v", s.start, s.corrupt), []batch.Offset{s.start}})
+			r.Findings.Add(Corrupt, p.Partition, []batch.Offset{s.start}, "offset %d is unreadable: %v", s.start, s.corrupt)
+			r.Findings.Count(Corrupt, int(s.end-s.start)-1) // the other offsets of the range
 		}
 	}
 }
@@ -202,7 +125,7 @@ func (r *run) doubtPartitions(reasonOf func(*partition) string) {
 		if len(numbers[reason]) > 1 {
 			subject = "partitions"
 		}
-		r.doubt("%s %s: %s", subject, strings.Join(numbers[reason], ", "), reason)
+		r.Doubt("%s %s: %s", subject, strings.Join(numbers[reason], ", "), reason)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 	"github.com/oncemq/oncemq/oncemqtest"
 )
 
@@ -18,7 +19,7 @@ func TestKilledNodesAreNoViolation(t *testing.T) {
 	o.KeepTopic = true // a deletion would wait for the lease of the killed node
 	stop, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	var progress Progress
+	var progress workload.Progress
 	var report *Report
 	result := make(chan error, 1)
 	go func() {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,10 +15,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"go.uber.org/goleak"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokershim"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 	"github.com/oncemq/oncemq/oncemqtest"
 )
 
@@ -25,15 +28,32 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // shortRun returns the options of a run that sends one record per producer and partition.
 func shortRun(t *testing.T, brokers ...string) Options {
-	return Options{
-		Brokers: brokers, Topic: Topic{Name: "verify", Partitions: 1},
+	return Options{Options: workload.Options{
+		Brokers: brokers, Topic: workload.Topic{Name: "verify", Partitions: 1},
 		Duration: time.Nanosecond, Rate: 1000, Timeout: time.Minute, Seed: 1, Logf: t.Logf,
-	}
+	}}
 }
 
 func mustRun(t *testing.T, o Options) *Report {
 	t.Helper()
-	report, err := Run(t.Context(), t.Context(), o, new(Progress))
+	return mustRunUntil(t, o, func(*workload.Progress) bool { return false })
+}
+
+// mustRunUntil ends the load as soon as done returns true.
+func mustRunUntil(t *testing.T, o Options, done func(*workload.Progress) bool) *Report {
+	t.Helper()
+	var progress workload.Progress
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	stop, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	watching.Go(func() {
+		for !done(&progress) && delay.Sleep(stop, 5*time.Millisecond) {
+		}
+		cancel()
+	})
+
+	report, err := Run(t.Context(), stop, o, &progress)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,6 +61,14 @@ func mustRun(t *testing.T, o Options) *Report {
 		t.Errorf("TopicDeleted = KeepTopic = %v", o.KeepTopic)
 	}
 	return report
+}
+
+// mustFail requires a run without a report, whose error has the text.
+func mustFail(t *testing.T, o Options, text string) {
+	t.Helper()
+	if report, err := Run(t.Context(), t.Context(), o, new(workload.Progress)); report != nil || err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("Run = %+v, %v, want an error with %q", report, err, text)
+	}
 }
 
 func mustPass(t *testing.T, r *Report) {
@@ -54,11 +82,15 @@ func shimmed(t *testing.T, handle brokershim.Handler) string {
 	return brokershim.Start(t, oncemqtest.Start(t).Addrs()[0], handle)
 }
 
-type storeFunc = func(rawclient.Batch) brokershim.Result
+type (
+	storeFunc = func(rawclient.Batch) brokershim.Result
+	counts    = map[history.Kind]int
+)
 
 func TestCorrectClusterPasses(t *testing.T) {
 	t.Parallel()
-	for _, want := range []Topic{{"verify", 3, 1, 1}, {"verify", 3, 3, 2}} {
+	for _, want := range []workload.Topic{{Replication: 1, MinInSync: 1}, {Replication: 3, MinInSync: 2}} {
+		want.Name, want.Partitions = "verify", 3
 		cluster := oncemqtest.Start(t, oncemqtest.Nodes(int(want.Replication)))
 		for _, chaos := range []bool{false, true} {
 			o := shortRun(t, cluster.Addrs()[0])
@@ -108,7 +140,7 @@ func TestInvisibleTailIsLost(t *testing.T) {
 	})))
 	o.markerWait = time.Nanosecond
 	report := mustRun(t, o)
-	if want := (map[history.Kind]int{history.Lost: producers - 1 + markerRounds}); !maps.Equal(report.Violations, want) || len(report.Inconclusive) > 0 {
+	if want := (counts{history.Lost: producers - 1 + markerRounds}); !maps.Equal(report.Violations, want) || len(report.Inconclusive) > 0 {
 		t.Errorf("report = %+v, want %v", report, want)
 	}
 }
@@ -116,7 +148,6 @@ func TestInvisibleTailIsLost(t *testing.T) {
 // Each fault hits the batch at offset 1, which has one record.
 func TestFaultyReadsAreViolations(t *testing.T) {
 	t.Parallel()
-	type counts = map[history.Kind]int
 	for name, test := range map[string]struct {
 		serve    func(b rawclient.Batch) []byte
 		want     counts
@@ -131,7 +162,7 @@ func TestFaultyReadsAreViolations(t *testing.T) {
 		"served twice": {func(b rawclient.Batch) []byte { return slices.Concat(b.Raw, b.Raw) },
 			counts{history.Gap: 1}, "sequence 0 was read at offset 1 when 2 was next"},
 		"second record at the offset": {func(b rawclient.Batch) []byte {
-			b.Records[0] = history.AppendPayload(nil, history.Value{Producer: 99, Number: 7}, recordBytes)
+			b.Records[0] = workload.Payload(history.Value{Producer: 99, Number: 7})
 			return slices.Concat(b.Raw, b.Bytes())
 		}, counts{history.Gap: 1, history.Divergent: 1, history.Phantom: 1}, "partition 0: sequence 7 is at offset 1 but was never sent"},
 	} {
@@ -147,7 +178,7 @@ func TestFaultyReadsAreViolations(t *testing.T) {
 					p.RecordBatches = append(p.RecordBatches, b.Raw...)
 				}
 			}))))
-			if !maps.Equal(report.Violations, test.want) || !slices.ContainsFunc(report.Evidence, func(e Evidence) bool { return strings.Contains(e.String(), test.evidence) }) {
+			if !maps.Equal(report.Violations, test.want) || !slices.ContainsFunc(report.Evidence, func(e history.Evidence) bool { return strings.Contains(e.String(), test.evidence) }) {
 				t.Errorf("report = %+v, want %v and %q", report, test.want, test.evidence)
 			}
 		})
@@ -162,7 +193,7 @@ func TestDeletedRecordsAreLost(t *testing.T) {
 		forward(trim)
 		return forward(req)
 	}))))
-	if want := (map[history.Kind]int{history.Lost: 2, history.Gap: 2}); !maps.Equal(report.Violations, want) {
+	if want := (counts{history.Lost: 2, history.Gap: 2}); !maps.Equal(report.Violations, want) {
 		t.Errorf("report = %+v, want %v", report, want)
 	}
 }
@@ -172,15 +203,12 @@ func TestDeletedRecordsAreLost(t *testing.T) {
 func TestFatalErrorForAStoredBatchIsNoViolation(t *testing.T) {
 	t.Parallel()
 	for code, reasons := range map[*kerr.Error]int{kerr.OutOfOrderSequenceNumber: 1, kerr.UnknownProducerID: 1, kerr.UnknownServerError: 0} {
-		stop, cancel := context.WithCancel(t.Context())
-		batches, victim := 0, ""
+		var batches atomic.Int32
+		victim := ""
 		o := shortRun(t, shimmed(t, brokershim.OnBatch(func(b rawclient.Batch, store storeFunc) brokershim.Result {
 			result := store(b)
-			switch batches++; batches {
-			case 10:
+			if batches.Add(1) == 10 {
 				victim = string(b.Raw)
-			case 40:
-				cancel()
 			}
 			if string(b.Raw) == victim {
 				return brokershim.Respond(code.Code, -1)
@@ -188,11 +216,7 @@ func TestFatalErrorForAStoredBatchIsNoViolation(t *testing.T) {
 			return result
 		})))
 		o.Duration = 5 * time.Minute
-		report, err := Run(t.Context(), stop, o, new(Progress))
-		cancel()
-		if err != nil {
-			t.Fatal(err)
-		}
+		report := mustRunUntil(t, o, func(*workload.Progress) bool { return batches.Load() >= 40 })
 		if len(report.Violations) > 0 || len(report.Inconclusive) != reasons {
 			t.Errorf("%s: report = %+v, want no violation and %d reasons", code.Message, report, reasons)
 		}
@@ -279,9 +303,7 @@ func TestExistingTopicIsNotTouched(t *testing.T) {
 	o.KeepTopic = true
 	first := mustRun(t, o)
 	o.KeepTopic = false
-	if report, err := Run(t.Context(), t.Context(), o, new(Progress)); report != nil || err == nil || !strings.Contains(err.Error(), "TOPIC_ALREADY_EXISTS") {
-		t.Fatalf("Run = %+v, %v, want TOPIC_ALREADY_EXISTS", report, err)
-	}
+	mustFail(t, o, "TOPIC_ALREADY_EXISTS")
 	conn, err := rawclient.Dial(o.Brokers[0], rawclient.Options{Timeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
@@ -294,12 +316,10 @@ func TestExistingTopicIsNotTouched(t *testing.T) {
 
 func TestCreationWithUnknownOutcomeOwnsTheTopic(t *testing.T) {
 	t.Parallel()
-	mustPass(t, mustRun(t, shortRun(t, shimmed(t, brokershim.On(func(req *kmsg.CreateTopicsRequest, forward brokershim.Forward) kmsg.Response {
-		resp := forward(req).(*kmsg.CreateTopicsResponse)
+	mustPass(t, mustRun(t, shortRun(t, shimmed(t, brokershim.Edit(func(_ *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
 		if resp.Topics[0].ErrorCode == 0 {
 			resp.Topics[0].ErrorCode = kerr.RequestTimedOut.Code
 		}
-		return resp
 	})))))
 }
 
@@ -312,7 +332,7 @@ func TestStopDuringCreationDeletesTheTopic(t *testing.T) {
 		cancel()
 		return forward(req)
 	})))
-	if report, err := Run(t.Context(), stop, o, new(Progress)); report != nil || !errors.Is(err, context.Canceled) {
+	if report, err := Run(t.Context(), stop, o, new(workload.Progress)); report != nil || !errors.Is(err, context.Canceled) {
 		t.Errorf("Run = %+v, %v, want no report and context.Canceled", report, err)
 	}
 	mustPass(t, mustRun(t, shortRun(t, addr))) // the name is free again
@@ -327,8 +347,8 @@ func TestUnansweredCreationMayLeaveTheTopic(t *testing.T) {
 		abort()
 		return nil
 	})))
-	_, err := Run(ctx, t.Context(), o, new(Progress))
-	if leftover, _ := errors.AsType[*LeftoverError](err); leftover == nil || leftover.Topics[0] != o.Topic.Name {
+	_, err := Run(ctx, t.Context(), o, new(workload.Progress))
+	if leftover, _ := errors.AsType[*workload.LeftoverError](err); leftover == nil || leftover.Topics[0] != o.Topic.Name {
 		t.Errorf("Run = %v, want a LeftoverError", err)
 	}
 }
@@ -342,15 +362,15 @@ func TestAbortedRunReturnsItsCause(t *testing.T) {
 		return nil
 	})))
 	o.Duration, o.KeepTopic = time.Hour, true
-	if report, err := Run(ctx, t.Context(), o, new(Progress)); report != nil || !errors.Is(err, context.Canceled) {
+	if report, err := Run(ctx, t.Context(), o, new(workload.Progress)); report != nil || !errors.Is(err, context.Canceled) {
 		t.Errorf("Run = %+v, %v, want no report and context.Canceled", report, err)
 	}
 }
 
 func TestLongRunsStayWithinMaxRecords(t *testing.T) {
 	for _, duration := range []time.Duration{time.Second, time.Hour, 1<<63 - 1} {
-		interval, _ := burstInterval(1000, duration)
-		want := min(1000*duration.Seconds(), MaxRecords)
+		interval := burstInterval(workload.Options{Rate: 1000, Duration: duration})
+		want := min(1000*duration.Seconds(), workload.MaxRecords)
 		if got := float64(duration/interval) * producers * burstRecords; got > want || got < 0.99*want {
 			t.Errorf("%v: %v records, want %v", duration, got, want)
 		}

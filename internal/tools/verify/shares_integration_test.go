@@ -3,13 +3,16 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -17,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokershim"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/sharehistory"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 	"github.com/oncemq/oncemq/oncemqtest"
 )
 
@@ -33,7 +37,8 @@ func shareGroupRun(t *testing.T, nodes int) Options {
 // wantNothingLeft checks that a run has removed its topics, its group and the group's configs.
 func wantNothingLeft(t *testing.T, o Options) {
 	t.Helper()
-	admin := newAdmin(t, o.Brokers[0])
+	client := connect(t, o.Brokers[0])
+	admin := kadm.NewClient(client)
 	if groups, err := admin.ListGroups(t.Context()); len(groups) > 0 || err != nil {
 		t.Errorf("groups after the run = %v, %v, want none", groups, err)
 	}
@@ -41,14 +46,13 @@ func wantNothingLeft(t *testing.T, o Options) {
 		t.Errorf("topics after the run = %v, %v, want none", topics.Names(), err)
 	}
 
-	c, err := newCluster(o, o.Security.Dialer(o.Timeout), o.Timeout)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.client.Close()
-	value, err := c.config(t.Context(), 1, kmsg.ConfigResourceTypeGroupConfig, o.Topic.Name, deadLetterTopicConfig)
-	if value != nil && *value != "" || err != nil {
-		t.Errorf("the group still has a dead-letter topic (error %v)", err)
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	req.Resources = []kmsg.DescribeConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: o.Topic.Name, ConfigNames: []string{"errors.deadletterqueue.topic.name"},
+	}}
+	resp, err := req.RequestWith(t.Context(), client)
+	if err != nil || len(resp.Resources[0].Configs) != 1 || *cmp.Or(resp.Resources[0].Configs[0].Value, new("")) != "" {
+		t.Errorf("the group's configs = %+v, %v, want no dead-letter topic", resp, err)
 	}
 }
 
@@ -105,14 +109,12 @@ func replaceAcks(sent, applied share.AckType) brokershim.Handler {
 }
 
 func onShareFetched(change func(*kmsg.ShareFetchResponseTopicPartition)) brokershim.Handler {
-	return brokershim.On(func(req *kmsg.ShareFetchRequest, forward brokershim.Forward) kmsg.Response {
-		resp := forward(req).(*kmsg.ShareFetchResponse)
+	return brokershim.Edit(func(_ *kmsg.ShareFetchRequest, resp *kmsg.ShareFetchResponse) {
 		for _, topic := range resp.Topics {
 			for i := range topic.Partitions {
 				change(&topic.Partitions[i])
 			}
 		}
-		return resp
 	})
 }
 
@@ -126,14 +128,12 @@ func TestFaultyShareGroupsAreFound(t *testing.T) {
 		{"rejects release", replaceAcks(share.Reject, share.Release), sharehistory.AcquiredAgain},
 		{"rejects accept", replaceAcks(share.Reject, share.Accept), sharehistory.Dropped},
 		{"accepts reject", replaceAcks(share.Accept, share.Reject), sharehistory.FalseDeadLetter},
-		{"all acknowledgments succeed", brokershim.On(func(req *kmsg.ShareAcknowledgeRequest, forward brokershim.Forward) kmsg.Response {
-			resp := forward(req).(*kmsg.ShareAcknowledgeResponse)
+		{"all acknowledgments succeed", brokershim.Edit(func(_ *kmsg.ShareAcknowledgeRequest, resp *kmsg.ShareAcknowledgeResponse) {
 			for _, topic := range resp.Topics {
 				for i := range topic.Partitions {
 					topic.Partitions[i].ErrorCode = 0
 				}
 			}
-			return resp
 		}), sharehistory.ConfirmedUnlocked},
 		{"every delivery is the first", onShareFetched(func(p *kmsg.ShareFetchResponseTopicPartition) {
 			for i := range p.AcquiredRecords {
@@ -146,32 +146,19 @@ func TestFaultyShareGroupsAreFound(t *testing.T) {
 			t.Parallel()
 			o := shareGroupRun(t, 1)
 			o.Rate = 100
-			throughShim(t, &o, test.broker)
-			if report := mustRun(t, o); report.Violations[test.want] == 0 || len(report.Evidence) == 0 {
-				t.Errorf("report = %+v, share groups = %+v, want the violation %q", report, report.ShareGroups, test.want)
-			}
+			mustFind(t, o, test.broker, test.want)
 		})
 	}
 }
 
 func TestRunWithoutDeliveriesIsInconclusive(t *testing.T) {
 	t.Parallel()
-	o := shareGroupRun(t, 1)
-	mustRun(t, o) // creates the coordinator, which the short timeout does not allow for
-	o.Topic.Name, o.Rate, o.Timeout = "second", 10, shortTimeout
-	throughShim(t, &o, brokershim.On(func(req *kmsg.ShareFetchRequest, _ brokershim.Forward) kmsg.Response {
-		resp := req.ResponseKind().(*kmsg.ShareFetchResponse)
+	o := withShortTimeout(t, shareGroupRun(t, 1))
+	o.Rate = 10
+	broker := brokershim.Answer(func(_ *kmsg.ShareFetchRequest, resp *kmsg.ShareFetchResponse) {
 		resp.ErrorCode = kerr.ShareSessionLimitReached.Code
-		return resp
-	}))
-
-	report := mustRun(t, o)
-	reasons := strings.Join(report.Inconclusive, "\n")
-	for _, want := range []string{"did not finish its records", "no accept was confirmed", "no record has a dead letter"} {
-		if !strings.Contains(reasons, want) || len(report.Violations) > 0 {
-			t.Errorf("report = %+v, want no violation, and a reason with %q", report, want)
-		}
-	}
+	})
+	mustDoubt(t, o, broker, "did not finish its records", "no accept was confirmed", "no record has a dead letter")
 }
 
 func TestAbortedShareGroupRunLeavesNothing(t *testing.T) {
@@ -180,13 +167,13 @@ func TestAbortedShareGroupRunLeavesNothing(t *testing.T) {
 	ctx, abort := context.WithCancel(t.Context())
 	defer abort()
 	o.Duration = time.Minute
-	o.Logf = func(format string, _ ...any) {
-		if strings.HasPrefix(format, "running") {
+	o.Logf = func(format string, args ...any) {
+		if strings.HasPrefix(fmt.Sprintf(format, args...), "running") {
 			abort()
 		}
 	}
 
-	if report, err := Run(ctx, t.Context(), o, new(Progress)); report != nil || !errors.Is(err, context.Canceled) {
+	if report, err := Run(ctx, t.Context(), o, new(workload.Progress)); report != nil || !errors.Is(err, context.Canceled) {
 		t.Errorf("Run = %+v, %v, want the abort", report, err)
 	}
 	wantNothingLeft(t, o)
@@ -194,16 +181,11 @@ func TestAbortedShareGroupRunLeavesNothing(t *testing.T) {
 
 func TestClusterWithoutDeadLettersIsRejected(t *testing.T) {
 	t.Parallel()
-	o := shortRun(t, shimmed(t, brokershim.On(func(req *kmsg.ApiVersionsRequest, forward brokershim.Forward) kmsg.Response {
-		resp := forward(req).(*kmsg.ApiVersionsResponse)
+	o := shortRun(t, shimmed(t, brokershim.Edit(func(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsResponse) {
 		resp.FinalizedFeatures = slices.DeleteFunc(resp.FinalizedFeatures, func(f kmsg.ApiVersionsResponseFinalizedFeature) bool {
 			return f.Name == "share.version"
 		})
-		return resp
 	})))
 	o.ShareGroups = true
-
-	if report, err := Run(t.Context(), t.Context(), o, new(Progress)); report != nil || err == nil || !strings.Contains(err.Error(), "share.version 2") {
-		t.Errorf("Run = %+v, %v, want an error that names the feature", report, err)
-	}
+	mustFail(t, o, "share.version 2")
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/tools/verify/sharehistory"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 // Kafka confirms any acknowledgment below the group's start offset, so it fails the check. While no
@@ -17,7 +18,7 @@ func TestApacheKafkaConfirmsAcknowledgmentsWithoutTheLock(t *testing.T) {
 	o.Duration, o.ShareGroups = 10*time.Second, true
 	unlocked := 0
 	for _, o.Chaos = range []bool{false, true} {
-		o.Topic = Topic{Name: fmt.Sprint("chaos-", o.Chaos), Partitions: 3}
+		o.Topic = workload.Topic{Name: fmt.Sprint("chaos-", o.Chaos), Partitions: 3}
 		report := mustRun(t, o)
 		t.Logf("chaos %v: violations = %v, share groups = %+v", o.Chaos, report.Violations, report.ShareGroups)
 		for _, e := range report.Evidence {

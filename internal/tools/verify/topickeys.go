@@ -6,11 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"strconv"
 	"sync"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -20,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 const (
@@ -31,16 +30,17 @@ const (
 	keysPerCase = 100
 )
 
-// topicScopeConfigs returns keyConfigs with the settings that the checks need at any cluster version.
-// A conflict must not fail its batch, whose other records are checked too.
-func topicScopeConfigs() []kmsg.CreateTopicsRequestTopicConfig {
-	recommended := settings.TopicKeys(settings.WithEarlierDefaults(nil)).MissingProtections()
-	configs := slices.DeleteFunc(slices.Clone(keyConfigs), func(c kmsg.CreateTopicsRequestTopicConfig) bool {
-		return recommended[c.Name] != ""
-	})
-	for _, name := range slices.Sorted(maps.Keys(recommended)) {
-		configs = append(configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: new(recommended[name])})
+// topicScopeConfigs returns keyConfigs with the settings that the checks need. A conflict must not
+// fail its batch, whose other records are checked too. The leaders are on several nodes, so that keys
+// are checked over the network.
+func topicScopeConfigs() map[string]string {
+	configs := map[string]string{
+		settings.KeyScopeSetting:       settings.TopicScope,
+		settings.KeyHeaderMatchSetting: settings.IgnoreCase,
+		settings.KeyConflictSetting:    settings.DeadLetter,
+		settings.PlacementSetting:      settings.PlaceSpread.String(),
 	}
+	maps.Copy(configs, keyConfigs)
 	return configs
 }
 
@@ -60,10 +60,9 @@ const (
 // gets the originals before the load, and most copies after it, so that keys and counters have to
 // survive whatever the user does to the brokers meanwhile.
 type keyTopic struct {
-	r     *run
-	topic Topic
+	r     *workload.Runner
+	topic workload.Topic
 
-	ours, created bool // see createTopic and cleanUp
 	// err is why nothing can be checked, and growErr why addedPartition cannot.
 	err, growErr error
 
@@ -73,15 +72,16 @@ type keyTopic struct {
 
 // begin creates the topic, sends the originals and the racing copies, and adds a partition. Only
 // the creation outlasts stop.
-func (k *keyTopic) begin(ctx, stop context.Context) (err error) {
-	k.ours, err = k.create(ctx)
-	if _, rejected := errors.AsType[finalError](err); rejected && !k.ours {
+func (k *keyTopic) begin(ctx, stop context.Context) error {
+	k.topic = k.r.Topic
+	k.topic.Name += keyTopicSuffix
+	k.topic.Partitions = keyTopicPartitions
+	if _, err := k.r.CreateTopic(ctx, stop, k.topic, topicScopeConfigs()); errors.Is(err, workload.ErrRejected) {
 		return unsupportedError{err}
 	} else if err != nil {
 		return err
 	}
-	k.created = true
-	k.r.Logf("created topic %s, for idempotency keys across partitions", k.topic.Name)
+
 	var originals, racing []history.Copy
 	for key := range int64(keyCases) * keysPerCase {
 		// The batch of the conflict needs new keys too.
@@ -97,17 +97,6 @@ func (k *keyTopic) begin(ctx, stop context.Context) (err error) {
 	}
 	k.growErr = k.addPartition(stop)
 	return nil
-}
-
-// create creates the topic with leaders on several nodes, so that keys are checked over the network.
-// A cluster below version 4 rejects that setting, and spreads every topic without it.
-func (k *keyTopic) create(ctx context.Context) (ours bool, err error) {
-	spread := kmsg.CreateTopicsRequestTopicConfig{Name: settings.PlacementSetting, Value: new(settings.PlaceSpread.String())}
-	ours, err = k.r.cluster.createTopic(ctx, k.topic, append(topicScopeConfigs(), spread))
-	if _, rejected := errors.AsType[finalError](err); rejected && !ours {
-		return k.r.cluster.createTopic(ctx, k.topic, topicScopeConfigs())
-	}
-	return ours, err
 }
 
 func caseOf(key int64) keyCase { return keyCase(key / keysPerCase) }
@@ -140,12 +129,12 @@ func (k *keyTopic) sendCopies(ctx context.Context) error {
 // send has a new producer for each list, and flushes them all at once. The records of headerCase
 // get the header under the given spelling.
 func (k *keyTopic) send(ctx context.Context, spelling string, lists ...[]history.Copy) error {
-	ctx, cancel := context.WithTimeout(ctx, k.r.cluster.timeout)
+	ctx, cancel := context.WithTimeout(ctx, k.r.Admin.Timeout)
 	defer cancel()
 	var clients []*kgo.Client
 	var failure error
 	for _, list := range lists {
-		client, err := NewClient(k.r.clientOptions(), kgo.ManualFlushing())
+		client, err := NewClient(clientOptions(k.r), kgo.ManualFlushing())
 		if err != nil {
 			return err
 		}
@@ -185,33 +174,26 @@ func (k *keyTopic) send(ctx context.Context, spelling string, lists ...[]history
 // CopyRecord returns the record of a history.Copy, without a record key, as TopicReader reads it.
 func CopyRecord(topic string, partition int32, header string, v history.Value) *kgo.Record {
 	return &kgo.Record{
-		Topic: topic, Partition: partition, Value: history.AppendPayload(nil, v, recordBytes),
+		Topic: topic, Partition: partition, Value: workload.Payload(v),
 		Headers: []kgo.RecordHeader{{Key: header, Value: strconv.AppendInt(nil, v.Number, 10)}},
 	}
 }
 
 // addPartition adds a partition, which needs a right that the rest of a run does not.
 func (k *keyTopic) addPartition(ctx context.Context) error {
-	c, attempts := k.r.cluster, 0
-	err := retry(ctx, c.timeout, func(ctx context.Context) error {
-		attempts++
-		resp, err := kadm.NewClient(c.client).UpdatePartitions(ctx, keyTopicPartitions+1, k.topic.Name)
-		code, coded := errors.AsType[*kerr.Error](cmp.Or(err, resp.Error()))
-		switch {
-		case !coded:
-			return err
-		case code == kerr.InvalidPartitions && attempts > 1: // an earlier attempt has added it
-			return nil
-		}
-		return codeError(code.Code, new(resp[k.topic.Name].ErrMessage))
-	})
-	switch _, rejected := errors.AsType[finalError](err); {
+	req := kmsg.NewPtrCreatePartitionsRequest()
+	req.TimeoutMillis = int32(k.r.Admin.Timeout.Milliseconds())
+	req.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: k.topic.Name, Count: keyTopicPartitions + 1}}
+	switch _, attempts, err := workload.Call[kmsg.Response](ctx, k.r.Admin, workload.Controller, req); {
+	case errors.Is(err, kerr.InvalidPartitions) && attempts.Sent > 1: // an earlier attempt has added it
 	case clientsecurity.Denied(err):
 		return unsupportedError{errors.New("adding a partition needs the right to alter the topic")}
-	case rejected:
+	case workload.IsFatal(err):
 		return unsupportedError{fmt.Errorf("add a partition: %w", err)}
 	case err != nil:
 		return fmt.Errorf("add a partition: %w", err)
 	}
-	return c.awaitLeader(ctx, Target{Topic: k.topic.Name, Partition: keyTopicPartitions})
+
+	_, err := k.r.AwaitLeaders(ctx, k.topic.Name, keyTopicPartitions+1)
+	return err
 }

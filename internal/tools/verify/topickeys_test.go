@@ -49,17 +49,14 @@ func TestKeyChecksFindEachMissingFeature(t *testing.T) {
 		"dropped conflicts":  {broker: replacing("dedup.conflict", "drop"), failed: "conflict"},
 		"rejected conflicts": {broker: replacing("dedup.conflict", "reject"), notChecked: all, inconclusive: true},
 		"rejected setting":   {broker: replacing("dedup.scope", "unknown"), notChecked: all},
-		"no placement":       {broker: replacing("dedup.placement", "unknown")},
 		"late counters": {broker: brokershim.On(func(req *kmsg.ListOffsetsRequest, forward brokershim.Forward) kmsg.Response {
 			if wire.RequestsKeyStats(req) && !stripped.Swap(true) {
 				req.UnknownTags = kmsg.Tags{}
 			}
 			return forward(req)
 		})},
-		"no right to alter": {broker: brokershim.On(func(req *kmsg.CreatePartitionsRequest, _ brokershim.Forward) kmsg.Response {
-			resp := req.ResponseKind().(*kmsg.CreatePartitionsResponse)
+		"no right to alter": {broker: brokershim.Answer(func(req *kmsg.CreatePartitionsRequest, resp *kmsg.CreatePartitionsResponse) {
 			resp.Topics = []kmsg.CreatePartitionsResponseTopic{{Topic: req.Topics[0].Topic, ErrorCode: kerr.TopicAuthorizationFailed.Code}}
-			return resp
 		}), notChecked: "new_partition"},
 	} {
 		t.Run(name, func(t *testing.T) {

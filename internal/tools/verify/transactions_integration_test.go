@@ -3,12 +3,12 @@
 package verify
 
 import (
-	"net"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -23,18 +23,43 @@ const shortTimeout = 5 * time.Second
 
 // throughShim makes a run on one node use a shim, also as its coordinator.
 func throughShim(t *testing.T, o *Options, handle brokershim.Handler) {
-	ports := make(chan int32, 1)
-	addr := brokershim.Start(t, o.Brokers[0], brokershim.Chain(handle,
+	o.Brokers = []string{brokershim.Start(t, o.Brokers[0], brokershim.Chain(handle,
 		brokershim.On(func(req *kmsg.FindCoordinatorRequest, forward brokershim.Forward) kmsg.Response {
-			resp, port := forward(req).(*kmsg.FindCoordinatorResponse), <-ports
-			ports <- port
-			resp.Coordinators[0].Port = port
+			resp := forward(req).(*kmsg.FindCoordinatorResponse)
+			resp.Coordinators[0].Port = forward(kmsg.NewPtrMetadataRequest()).(*kmsg.MetadataResponse).Brokers[0].Port
 			return resp
-		})))
-	_, port, _ := net.SplitHostPort(addr)
-	number, _ := strconv.Atoi(port)
-	ports <- int32(number)
-	o.Brokers = []string{addr}
+		})))}
+}
+
+// withShortTimeout returns the options of a second run, which is to wait out its timeout. The first
+// run creates the coordinators, which shortTimeout does not allow for.
+func withShortTimeout(t *testing.T, o Options) Options {
+	t.Helper()
+	mustRun(t, o)
+	o.Topic.Name, o.Timeout = "second", shortTimeout
+	return o
+}
+
+// mustFind requires that a run through a faulty broker finds a violation, with evidence.
+func mustFind(t *testing.T, o Options, broker brokershim.Handler, want history.Kind) {
+	t.Helper()
+	throughShim(t, &o, broker)
+	if report := mustRun(t, o); report.Violations[want] == 0 || len(report.Evidence) == 0 {
+		t.Errorf("report = %+v, share groups = %+v, want the violation %q", report, report.ShareGroups, want)
+	}
+}
+
+// mustDoubt requires that a run through a faulty broker finds no violation, and is inconclusive for
+// all these reasons.
+func mustDoubt(t *testing.T, o Options, broker brokershim.Handler, reasons ...string) {
+	t.Helper()
+	throughShim(t, &o, broker)
+	report := mustRun(t, o)
+	for _, want := range reasons {
+		if !strings.Contains(strings.Join(report.Inconclusive, "\n"), want) || len(report.Violations) > 0 {
+			t.Errorf("report = %+v, want no violation, and a reason with %q", report, want)
+		}
+	}
 }
 
 func TestCorrectTransactionsPass(t *testing.T) {
@@ -50,7 +75,7 @@ func TestCorrectTransactionsPass(t *testing.T) {
 				t.Errorf("%d nodes, chaos %v: report = %+v, transactions = %+v, want a pass", nodes, o.Chaos, report, c)
 			}
 		}
-		if groups, err := newAdmin(t, o.Brokers[0]).ListGroups(t.Context()); len(groups) > 0 || err != nil {
+		if groups, err := kadm.NewClient(connect(t, o.Brokers[0])).ListGroups(t.Context()); len(groups) > 0 || err != nil {
 			t.Errorf("groups after the runs = %v, %v, want none", groups, err)
 		}
 	}
@@ -58,19 +83,16 @@ func TestCorrectTransactionsPass(t *testing.T) {
 
 func TestFaultyTransactionsAreFound(t *testing.T) {
 	t.Parallel()
-	onEnd := func(change func(*kmsg.EndTxnRequest)) brokershim.Handler {
-		return brokershim.On(func(req *kmsg.EndTxnRequest, forward brokershim.Forward) kmsg.Response {
-			change(req)
-			return forward(req)
-		})
-	}
 	for _, test := range []struct {
 		name   string
 		broker brokershim.Handler
 		want   history.Kind
 	}{
 		{"aborted ranges are left out", brokershim.OnFetched(func(p *kmsg.FetchResponseTopicPartition) { p.AbortedTransactions = nil }), txnhistory.AbortedRead},
-		{"commits abort", onEnd(func(req *kmsg.EndTxnRequest) { req.Commit = false }), txnhistory.Lost},
+		{"commits abort", brokershim.On(func(req *kmsg.EndTxnRequest, forward brokershim.Forward) kmsg.Response {
+			req.Commit = false
+			return forward(req)
+		}), txnhistory.Lost},
 		{"offsets of another group are returned", brokershim.On(func(req *kmsg.OffsetFetchRequest, forward brokershim.Forward) kmsg.Response {
 			group := req.Groups[0].Group
 			req.Groups[0].Group = "other"
@@ -86,32 +108,17 @@ func TestFaultyTransactionsAreFound(t *testing.T) {
 			t.Parallel()
 			o := transactionalRun(t, 1)
 			if test.want == txnhistory.Stuck {
-				mustRun(t, o) // creates the coordinators, which the short timeout does not allow for
-				o.Topic.Name, o.Timeout = "second", shortTimeout
+				o = withShortTimeout(t, o)
 			}
-			throughShim(t, &o, test.broker)
-			if report := mustRun(t, o); report.Violations[test.want] == 0 || len(report.Evidence) == 0 {
-				t.Errorf("report = %+v, want the violation %q", report, test.want)
-			}
+			mustFind(t, o, test.broker, test.want)
 		})
 	}
 }
 
 func TestRunWithoutCommitsIsInconclusive(t *testing.T) {
 	t.Parallel()
-	o := transactionalRun(t, 1)
-	mustRun(t, o) // creates the coordinators, which the short timeout does not allow for
-	o.Topic.Name, o.Chaos, o.Timeout = "second", true, shortTimeout
-	throughShim(t, &o, brokershim.On(func(req *kmsg.EndTxnRequest, _ brokershim.Forward) kmsg.Response {
-		resp := req.ResponseKind().(*kmsg.EndTxnResponse)
-		resp.ErrorCode = kerr.InvalidTxnState.Code
-		return resp
-	}))
-	report := mustRun(t, o)
-	reasons := strings.Join(report.Inconclusive, "\n")
-	for _, want := range []string{"could not commit after the load", "old protocol was committed", "new protocol was committed", "no delayed EndTxn"} {
-		if !strings.Contains(reasons, want) || len(report.Violations) > 0 {
-			t.Errorf("report = %+v, want no violation, and a reason with %q", report, want)
-		}
-	}
+	o := withShortTimeout(t, transactionalRun(t, 1))
+	o.Chaos = true
+	broker := brokershim.Answer(func(_ *kmsg.EndTxnRequest, resp *kmsg.EndTxnResponse) { resp.ErrorCode = kerr.InvalidTxnState.Code })
+	mustDoubt(t, o, broker, "could not commit after the load", "old protocol was committed", "new protocol was committed", "no delayed EndTxn")
 }

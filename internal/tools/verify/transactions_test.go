@@ -2,7 +2,6 @@ package verify
 
 import (
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -12,19 +11,19 @@ import (
 	"github.com/oncemq/oncemq/oncemqtest"
 )
 
-func newAdmin(t *testing.T, addr string) *kadm.Client {
+func connect(t *testing.T, addr string) *kgo.Client {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(addr))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(client.Close)
-	return kadm.NewClient(client)
+	return client
 }
 
 func setTransactions(t *testing.T, addr string, on bool) {
 	t.Helper()
-	results, err := newAdmin(t, addr).AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{{Name: "transactions.enable", Value: new(strconv.FormatBool(on))}})
+	results, err := kadm.NewClient(connect(t, addr)).AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{{Name: "transactions.enable", Value: new(strconv.FormatBool(on))}})
 	if err != nil || results[0].Err != nil {
 		t.Fatalf("set transactions.enable: %+v, %v", results, err)
 	}
@@ -54,8 +53,6 @@ func TestDisabledTransactionsNameTheSetting(t *testing.T) {
 	formerly.Topic.Name = "second"
 	for _, o := range []Options{never, formerly} {
 		o.Timeout = time.Hour // the failure must not be a timeout
-		if report, err := Run(t.Context(), t.Context(), o, new(Progress)); report != nil || err == nil || !strings.Contains(err.Error(), "transactions.enable") {
-			t.Errorf("Run = %+v, %v, want an error that names the setting", report, err)
-		}
+		mustFail(t, o, "transactions.enable")
 	}
 }

@@ -3,16 +3,19 @@ package verify
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 // windowBatches is the number of batches that an idempotent producer may have in flight to a
@@ -22,16 +25,18 @@ const windowBatches = producerconfig.InFlightMax
 // sendScripted sends each partition the batches that random faults rarely or never cause: those of
 // retryWindow and of sendProbes.
 func (r *run) sendScripted(ctx context.Context) error {
-	c, err := newCluster(r.Options, r.proxy.Dial, r.cluster.timeout)
+	c, err := r.NewClient(r.Proxy.Dial)
 	if err != nil {
 		return err
 	}
-	defer c.client.Close()
+	defer c.Close()
+	c.Timeout = r.Admin.Timeout
+
 	name := r.names.Add(1)
 	var retrying, probing rawclient.Batch
 	for _, b := range []*rawclient.Batch{&retrying, &probing} {
-		if *b, err = r.cluster.initProducer(ctx); err != nil {
-			r.doubt("%v", err)
+		if *b, err = r.Admin.InitProducer(ctx); err != nil {
+			r.Doubt("%v", err)
 			return nil
 		}
 		b.Timestamp = time.Now().UnixMilli() // a broker may reject old records
@@ -50,23 +55,23 @@ func (r *run) sendScripted(ctx context.Context) error {
 // retryWindow sends windowBatches batches of one record twice, with the producer ID and epoch of b,
 // as a producer does that has lost all its responses. The requests of c pass through the proxy, so
 // that the wiretap counts and compares the responses.
-func (r *run) retryWindow(ctx context.Context, c *cluster, p *partition, name int32, b rawclient.Batch) error {
+func (r *run) retryWindow(ctx context.Context, c *workload.Client, p *partition, name int32, b rawclient.Batch) error {
 	var window [][]byte
 	for number := range int64(windowBatches) {
 		value := history.Value{Producer: name, Number: number}
-		b.Sequence, b.Records = batch.Sequence(number), [][]byte{history.AppendPayload(nil, value, recordBytes)}
+		b.Sequence, b.Records = batch.Sequence(number), [][]byte{workload.Payload(value)}
 		window = append(window, b.Bytes())
 		acknowledged, _ := p.invoke(value)
-		r.progress.Sent.Add(1)
-		offset, err := c.produce(ctx, p.Target, window[number])
+		r.Sent.Add(1)
+		offset, err := produceBatch(ctx, c, r.topic, p.Partition, window[number])
 		if err != nil {
 			return fmt.Errorf("a batch was not acknowledged: %w", err)
 		}
 		acknowledged(offset)
-		r.progress.Acknowledged.Add(1)
+		r.Acknowledged.Add(1)
 	}
 	for _, raw := range window {
-		if _, err := c.produce(ctx, p.Target, raw); err != nil {
+		if _, err := produceBatch(ctx, c, r.topic, p.Partition, raw); err != nil {
 			return fmt.Errorf("a retry of one of the producer's last %d batches was not acknowledged: %w", windowBatches, err)
 		}
 	}
@@ -84,30 +89,17 @@ func (p *partition) invoke(v history.Value) (acknowledged func(batch.Offset), re
 	return func(offset batch.Offset) { acknowledge(p.History, id, offset) }, func() { p.History.Rejected(id) }
 }
 
-// produce sends an encoded batch with acks=all until it is acknowledged, and returns its offset, or
-// -1 if the response has none.
-func (c *cluster) produce(ctx context.Context, t Target, raw []byte) (offset batch.Offset, err error) {
-	err = retry(ctx, c.timeout, func(ctx context.Context) error {
-		topicID, node, err := c.leader(ctx, t)
-		if err != nil {
-			return err
-		}
-		req := rawclient.ProduceRequest(0, rawclient.Topic{Name: t.Topic, ID: topicID}, t.Partition, raw)
-		req.TimeoutMillis = int32(responseTimeout.Milliseconds())
-		resp, err := req.RequestWith(ctx, c.client.Broker(int(node)))
-		switch {
-		case err != nil:
-			return err
-		case len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1:
-			return errNoResult
-		}
-		p := resp.Topics[0].Partitions[0]
-		if p.ErrorCode == kerr.DuplicateSequenceNumber.Code {
-			offset = -1
-			return nil
-		}
-		offset = batch.Offset(p.BaseOffset)
-		return codeError(p.ErrorCode, nil)
-	})
-	return offset, err
+// produceBatch sends an encoded batch with acks=all until it is acknowledged, and returns its offset,
+// or -1 if the response has none.
+func produceBatch(ctx context.Context, c *workload.Client, topic rawclient.Topic, partition int32, raw []byte) (batch.Offset, error) {
+	req := rawclient.ProduceRequest(0, topic, partition, raw)
+	req.TimeoutMillis = int32(workload.ResponseTimeout.Milliseconds())
+	resp, _, err := workload.Call[*kmsg.ProduceResponse](ctx, c, workload.Leader(topic.Name, partition), req)
+	switch {
+	case errors.Is(err, kerr.DuplicateSequenceNumber):
+		return -1, nil
+	case err != nil:
+		return -1, err
+	}
+	return batch.Offset(resp.Topics[0].Partitions[0].BaseOffset), nil
 }

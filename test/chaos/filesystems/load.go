@@ -13,11 +13,12 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 const (
 	// A run of verify is stopped after the last fault. Its duration only has to be longer than that,
-	// and limits its rate to verify.MaxRecords in that time.
+	// and limits its rate to workload.MaxRecords in that time.
 	verifyRate, maxLoadDuration = 130, time.Hour
 	// progressRecords is the number of records by which a workload counts as running.
 	progressRecords = 30
@@ -27,10 +28,14 @@ var errLost = errors.New("acknowledged records are lost")
 
 // verifyWorkloads has the modes of `oncemq verify`, each with a topic of its own.
 var verifyWorkloads = []verify.Options{
-	{Topic: verify.Topic{Name: "plain", Partitions: 2}},
-	{Topic: verify.Topic{Name: "keys", Partitions: 2}, Keys: true},
-	{Topic: verify.Topic{Name: "transactions", Partitions: 2}, Transactions: true},
-	{Topic: verify.Topic{Name: "shares", Partitions: 2}, ShareGroups: true},
+	{Options: onTopic("plain")},
+	{Options: onTopic("keys"), Keys: true},
+	{Options: onTopic("transactions"), Transactions: true},
+	{Options: onTopic("shares"), ShareGroups: true},
+}
+
+func onTopic(name string) workload.Options {
+	return workload.Options{Topic: workload.Topic{Name: name, Partitions: 2}}
 }
 
 // load is the running workloads.
@@ -72,7 +77,7 @@ func (c *cluster) underLoad(ctx context.Context, workloads []verify.Options, fau
 	}
 	start(compactedTopic, func() error { return compacted.run(ctx, loading) })
 	for _, o := range workloads {
-		progress := new(verify.Progress)
+		progress := new(workload.Progress)
 		l.counters["acknowledged in topic "+o.Topic.Name] = &progress.Acknowledged
 		if o.ShareGroups {
 			l.counters["delivered to the share group"] = &progress.Read
@@ -126,7 +131,7 @@ func (l *load) awaitProgress(ctx context.Context) error {
 }
 
 // verify runs a workload of `oncemq verify` until loading ends, and fails unless it passes.
-func (c *cluster) verify(ctx, loading context.Context, o verify.Options, progress *verify.Progress) error {
+func (c *cluster) verify(ctx, loading context.Context, o verify.Options, progress *workload.Progress) error {
 	o.Brokers = c.brokers.Addrs()
 	o.KeepTopic = true
 	o.Duration = maxLoadDuration

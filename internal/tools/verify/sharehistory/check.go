@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 )
@@ -21,14 +22,10 @@ const (
 	WrongRecord       history.Kind = "wrong record"
 )
 
-// maxExamples limits the examples of each kind.
-const maxExamples = 5
-
 // Result has the violations of a History, and what has become of its records.
 type Result struct {
-	Counts   map[history.Kind]int // only the kinds that occurred
-	Examples []Example            // the first few of each kind
-	Fates    Fates
+	history.Findings
+	Fates Fates
 }
 
 // Fates counts records.
@@ -42,19 +39,12 @@ type Fates struct {
 	Redelivered         int `json:"redelivered"` // records that members got more than once
 }
 
-// Example describes one violation.
-type Example struct {
-	Kind history.Kind
-	Place
-	Detail string
-}
-
 // Check returns the violations. It does not change the History.
 func (h *History) Check() Result {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	result := Result{Counts: make(map[history.Kind]int)}
+	var result Result
 	places := slices.SortedFunc(maps.Keys(h.records), func(a, b Place) int {
 		return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Offset, b.Offset))
 	})
@@ -83,12 +73,7 @@ func (c *check) report(kind history.Kind, format string, args ...any) {
 		return
 	}
 	c.reported = append(c.reported, kind)
-
-	c.result.Counts[kind]++
-	if c.result.Counts[kind] <= maxExamples {
-		detail := fmt.Sprintf("offset %d ", c.place.Offset) + fmt.Sprintf(format, args...)
-		c.result.Examples = append(c.result.Examples, Example{Kind: kind, Place: c.place, Detail: detail})
-	}
+	c.result.Add(kind, c.place.Partition, []batch.Offset{c.place.Offset}, "offset %d %s", c.place.Offset, fmt.Sprintf(format, args...))
 }
 
 func (c *check) content() {

@@ -85,7 +85,7 @@ func TestCorrectHistoriesPass(t *testing.T) {
 	} {
 		s := newStory()
 		test.tell(s)
-		if got := s.Check(); len(got.Counts)+len(got.Examples) > 0 || got.Fates != test.want {
+		if got := s.Check(); len(got.Violations)+len(got.Evidence) > 0 || got.Fates != test.want {
 			t.Errorf("%s: result = %+v, want no violation and %+v", test.name, got, test.want)
 		}
 	}
@@ -134,11 +134,11 @@ func TestPlantedViolationsAreFound(t *testing.T) {
 		s := newStory()
 		test.tell(s)
 		got := s.Check()
-		if found := slices.Sorted(maps.Keys(got.Counts)); !slices.Equal(found, test.want) || len(got.Examples) != len(found) {
+		if found := slices.Sorted(maps.Keys(got.Violations)); !slices.Equal(found, test.want) || len(got.Evidence) != len(found) {
 			t.Errorf("%s: result = %+v, want one example each of %q", test.name, got, test.want)
 		}
-		for _, e := range got.Examples {
-			if e.Place != s.place || !strings.HasPrefix(e.Detail, "offset 7 ") {
+		for _, e := range got.Evidence {
+			if e.Partition != s.place.Partition || e.Offsets[0] != s.place.Offset || !strings.HasPrefix(e.Detail, "offset 7 ") {
 				t.Errorf("%s: example = %+v, want the record's place", test.name, e)
 			}
 		}
@@ -153,7 +153,7 @@ func TestAllViolationsAreCountedAndTheFirstShown(t *testing.T) {
 	h.Finished(0, 90)
 
 	got := h.Check()
-	if got.Counts[Dropped] != 90 || len(got.Examples) != maxExamples || got.Examples[maxExamples-1].Offset != maxExamples-1 {
+	if got.Violations[Dropped] != 90 || len(got.Evidence) != history.MaxEvidence || got.Evidence[history.MaxEvidence-1].Offsets[0] != history.MaxEvidence-1 {
 		t.Errorf("result = %+v, want 90 dropped records, with the first as examples", got)
 	}
 }

@@ -7,6 +7,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/base/delay"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 const (
@@ -17,60 +20,28 @@ const (
 	leaveEpoch = -1
 )
 
-var errNoResult = errors.New("the response has no result for the request")
-
-// routes says where the topic's partitions are.
-type routes struct {
-	topicID [16]byte
-	// led has the ascending partitions of each node that leads any.
-	led map[int32][]int32
-}
-
 // refreshRoutes asks the next broker for the leaders. A broker that is partitioned from the others
 // names old ones, so the members also try leaders that have been replaced.
-func (l *Load) refreshRoutes(ctx context.Context) error {
-	topic, err := l.describeTopic(ctx, l.Topic)
+func (l *load) refreshRoutes(ctx context.Context) error {
+	_, leaders, err := l.Admin.Leaders(ctx, l.Topic.Name)
 	if err != nil {
 		return err
 	}
 
-	r := &routes{topicID: topic.TopicID, led: make(map[int32][]int32)}
-	for partition := range l.Partitions {
-		if node := leaderOf(topic, partition); node >= 0 {
-			r.led[node] = append(r.led[node], partition)
+	routes := make(map[int32][]int32)
+	for partition := range l.Topic.Partitions {
+		if node, led := leaders[partition]; led {
+			routes[node] = append(routes[node], partition)
 		}
 	}
-	l.routes.Store(r)
+	l.routes.Store(&routes)
 	return nil
 }
 
-func (l *Load) keepRoutes(ctx context.Context) {
-	for sleep(ctx, routeInterval) {
+func (l *load) keepRoutes(ctx context.Context) {
+	for delay.Sleep(ctx, routeInterval) {
 		l.warn("Metadata", l.refreshRoutes(ctx))
 	}
-}
-
-func (l *Load) describeTopic(ctx context.Context, name string) (*kmsg.MetadataResponseTopic, error) {
-	req := kmsg.NewPtrMetadataRequest()
-	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
-	resp, err := req.RequestWith(ctx, l.Admin)
-	switch {
-	case err != nil:
-		return nil, err
-	case len(resp.Topics) != 1:
-		return nil, errNoResult
-	}
-	return &resp.Topics[0], kerr.ErrorForCode(resp.Topics[0].ErrorCode)
-}
-
-// leaderOf returns the node ID of a partition's leader, or -1.
-func leaderOf(topic *kmsg.MetadataResponseTopic, partition int32) int32 {
-	for _, p := range topic.Partitions {
-		if p.Partition == partition {
-			return p.Leader
-		}
-	}
-	return -1
 }
 
 // membership is a member's state at the coordinator. The member itself reads only the ID.
@@ -81,41 +52,39 @@ type membership struct {
 	assigned bool // the member has had a partition
 }
 
-// join adds all members to the group, and waits for the first assignment, which shows that the
+// join adds all members to the group, and fails until the first assignment, which shows that the
 // cluster has prepared the topic. The members then fetch from all partitions, because Kafka might
 // give each partition to only one of them, and nobody would take over an expired lock.
-func (l *Load) join(ctx context.Context) error {
-	return l.retry(ctx, func() error {
-		assigned := false
-		for _, m := range l.members {
-			if err := l.heartbeat(ctx, &m.membership); err != nil {
-				return err
-			}
-			assigned = assigned || m.assigned
+func (l *load) join(ctx context.Context) error {
+	assigned := false
+	for _, m := range l.members {
+		if err := l.heartbeat(ctx, &m.membership); err != nil {
+			return err
 		}
+		assigned = assigned || m.assigned
+	}
 
-		if !assigned {
-			return errors.New("no member got a partition")
-		}
-		return nil
-	})
+	if !assigned {
+		return errors.New("no member got a partition")
+	}
+	return nil
 }
 
-func (l *Load) keepMembership(ctx context.Context) {
-	for sleep(ctx, heartbeatInterval) {
+func (l *load) keepMembership(ctx context.Context) {
+	for delay.Sleep(ctx, heartbeatInterval) {
 		for _, m := range l.members {
 			l.warn("ShareGroupHeartbeat", l.heartbeat(ctx, &m.membership))
 		}
 	}
 }
 
-func (l *Load) leave(ctx context.Context) error {
+func (l *load) leave(ctx context.Context) error {
 	for _, m := range l.members {
 		if !m.sent {
 			continue
 		}
 		m.epoch = leaveEpoch
-		if err := l.retry(ctx, func() error { return l.heartbeat(ctx, &m.membership) }); err != nil {
+		if err := workload.Retry(ctx, l.Timeout, func(ctx context.Context) error { return l.heartbeat(ctx, &m.membership) }); err != nil {
 			return err
 		}
 	}
@@ -123,22 +92,17 @@ func (l *Load) leave(ctx context.Context) error {
 }
 
 // heartbeat sends one heartbeat. A member that was removed joins again with the next.
-func (l *Load) heartbeat(ctx context.Context, m *membership) error {
+func (l *load) heartbeat(ctx context.Context, m *membership) error {
 	req := kmsg.NewPtrShareGroupHeartbeatRequest()
-	req.GroupID = l.Topic
+	req.GroupID = l.Topic.Name
 	req.MemberID = m.id
 	req.MemberEpoch = m.epoch
 	if m.epoch == 0 {
-		req.SubscribedTopicNames = []string{l.Topic}
+		req.SubscribedTopicNames = []string{l.Topic.Name}
 	}
 
 	m.sent = true
-	resp, err := req.RequestWith(ctx, l.Admin)
-	if err != nil {
-		return err
-	}
-
-	switch err := kerr.ErrorForCode(resp.ErrorCode); err {
+	switch resp, err := workload.Send[*kmsg.ShareGroupHeartbeatResponse](ctx, l.Admin, workload.AnyBroker, req); err {
 	case nil:
 		m.epoch = resp.MemberEpoch
 		m.assigned = m.assigned || resp.Assignment != nil && len(resp.Assignment.TopicPartitions) > 0

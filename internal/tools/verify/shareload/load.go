@@ -10,9 +10,6 @@
 //  3. The dead letters are read after the group's start offsets, up to a marker record, because the
 //     high watermark of a new leader can be stale.
 //  4. The group has the topic's name.
-//  5. Every wait for the cluster has a time limit, which only progress renews.
-//
-// Call New, Start once both topics exist, Run, Check and Close.
 package shareload
 
 import (
@@ -20,7 +17,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,40 +26,20 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
+	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 	"github.com/oncemq/oncemq/internal/tools/verify/sharehistory"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 const (
-	// DeliveryLimit must be the group's share.delivery.count.limit.
-	DeliveryLimit share.DeliveryCount = 4
+	// deliveryLimit is the group's share.delivery.count.limit.
+	deliveryLimit share.DeliveryCount = 4
 
 	members = 6
-	// maxWarnings limits the distinct warnings about failed requests.
-	maxWarnings = 20
-	// backoff is the wait after a failure, and between two polls.
-	backoff = 100 * time.Millisecond
+	// pollInterval is the wait between two requests for the group's start offsets.
+	pollInterval = 100 * time.Millisecond
 )
-
-// Options configures a Load. All numbers but Seed must be positive.
-type Options struct {
-	// Client has the brokers, the login, the request timeout and the dialer of the members' sessions.
-	// It must turn off retries.
-	Client []kgo.Opt
-	// Admin sends all other requests, once each. Producer retries forever, and takes the partition
-	// from each record. The caller closes both.
-	Admin, Producer *kgo.Client
-	Topic           string
-	Partitions      int32
-	// DeadLetterTopic has one partition. The group must copy its failed records there.
-	DeadLetterTopic string
-	Rate            float64       // records per second, at most
-	Timeout         time.Duration // of each wait without progress
-	Seed            uint64
-	// Logf gets warnings, from any goroutine.
-	Logf func(format string, args ...any)
-	// Sent, Acknowledged and Read count records as the run goes on.
-	Sent, Acknowledged, Read *atomic.Int64
-}
 
 // Counts says what the members of a run have exercised.
 type Counts struct {
@@ -79,16 +55,19 @@ type Counts struct {
 	acceptConfirmed, rejectConfirmed bool // before a record's last attempt
 }
 
-// Load is one run of the workload. Its methods must be called one at a time.
-type Load struct {
-	Options
-	history *sharehistory.History
-	members []*member
-	routes  atomic.Pointer[routes]
+// load is one run of the workload.
+type load struct {
+	*workload.Runner
+	producer *kgo.Client
+	topic    rawclient.Topic
+	letters  rawclient.Topic // has one partition, to which the group copies its failed records
+	history  *sharehistory.History
+	members  []*member
+	// routes has the ascending partitions of each node that leads any.
+	routes atomic.Pointer[map[int32][]int32]
 
-	// background has the goroutines that stopBackground ends, and working has those of the members.
-	background, working sync.WaitGroup
-	stopBackground      context.CancelFunc
+	// working has the goroutines of the members.
+	working sync.WaitGroup
 	// loadEnd is when the load is due to end. After draining is set the members only accept, and after
 	// ending they return.
 	loadEnd          time.Time
@@ -98,114 +77,74 @@ type Load struct {
 	// lockDuration is the last one that a response has named.
 	lockDuration atomic.Int64
 
-	mu       sync.Mutex
-	ends     []batch.Offset // of each partition's acknowledged records
-	counts   Counts
-	warnings []string
-	doubts   []string
+	mu     sync.Mutex
+	ends   []batch.Offset // of each partition's acknowledged records
+	counts Counts
 }
 
-// New returns a Load that has not connected yet.
-func New(o Options) *Load {
-	l := &Load{Options: o, history: sharehistory.New(DeliveryLimit), ends: make([]batch.Offset, o.Partitions), stopBackground: func() {}}
+// Run is the workload. It writes records until stop ends, and enough for every kind of action however
+// soon that is. producer must retry forever, and take the partition from each record.
+func Run(ctx, stop context.Context, r *workload.Runner, producer *kgo.Client) (Counts, error) {
+	l := &load{Runner: r, producer: producer, history: sharehistory.New(deliveryLimit), ends: make([]batch.Offset, r.Topic.Partitions)}
 	for i := range int32(members) {
 		l.members = append(l.members, newMember(l, i))
 	}
-	return l
+	if err := l.createTopics(ctx, stop); err != nil {
+		return Counts{}, err
+	}
+	if err := l.configureGroup(ctx, stop); err != nil {
+		return Counts{}, fmt.Errorf("configure share group %s: %w", r.Topic.Name, err)
+	}
+	if err := r.StartProxy(faultproxy.Options{}); err != nil {
+		return Counts{}, err
+	}
+	if err := l.start(ctx, stop); err != nil {
+		return Counts{}, err
+	}
+
+	r.RunLoad(stop, "running a share group on", func(stop context.Context) {
+		l.loadEnd, _ = stop.Deadline()
+		for _, m := range l.members {
+			l.working.Go(func() { m.run(ctx) })
+		}
+		l.produce(ctx, stop, rand.New(rand.NewPCG(l.Seed, members)))
+		l.draining.Store(true)
+	})
+
+	r.Logf("waiting for the group to finish its records")
+	return l.check(ctx), nil
 }
 
-// Start joins the group, and waits until it has an assignment. The end of stop interrupts it.
-func (l *Load) Start(ctx, stop context.Context) error {
-	if err := l.retry(stop, func() error { return l.refreshRoutes(stop) }); err != nil {
-		return fmt.Errorf("find the leaders of topic %s: %w", l.Topic, err)
+// start joins the group, and keeps the membership and the routes up to date until the cleanup.
+func (l *load) start(ctx, stop context.Context) error {
+	if err := workload.Retry(stop, l.Timeout, l.refreshRoutes); err != nil {
+		return fmt.Errorf("find the leaders of topic %s: %w", l.Topic.Name, err)
 	}
-	if err := l.join(stop); err != nil {
-		return fmt.Errorf("join share group %s: %w", l.Topic, err)
+	l.DeferRemoval(ctx, "the members of share group "+l.Topic.Name, l.leave)
+	if err := workload.Retry(stop, l.Timeout, l.join); err != nil {
+		return fmt.Errorf("join share group %s: %w", l.Topic.Name, err)
 	}
 
-	ctx, l.stopBackground = context.WithCancel(ctx)
-	l.background.Go(func() { l.keepRoutes(ctx) })
-	l.background.Go(func() { l.keepMembership(ctx) })
+	ctx, cancel := context.WithCancel(ctx)
+	var background sync.WaitGroup
+	background.Go(func() { l.keepRoutes(ctx) })
+	background.Go(func() { l.keepMembership(ctx) })
+	l.Defer(func() {
+		cancel()
+		background.Wait()
+	})
 	return nil
 }
 
-// Run starts the members, and writes records until stop ends. It writes enough for every kind of
-// action however soon that is. The end of ctx interrupts it.
-func (l *Load) Run(ctx, stop context.Context) {
-	l.loadEnd, _ = stop.Deadline()
-	for _, m := range l.members {
-		l.working.Go(func() { m.run(ctx) })
-	}
-
-	l.produce(ctx, stop, rand.New(rand.NewPCG(l.Seed, members)))
-	l.draining.Store(true)
-}
-
-// Close ends the members and their connections, and leaves the group.
-func (l *Load) Close(ctx context.Context) error {
-	l.ending.Store(true)
-	l.working.Wait()
-	l.stopBackground()
-	l.background.Wait()
-	return l.leave(ctx)
-}
-
-// retry repeats attempt until it succeeds or gets a fatal error, or the timeout has passed.
-func (l *Load) retry(ctx context.Context, attempt func() error) error {
-	for start := time.Now(); ; {
-		err := attempt()
-		if err == nil || isFatal(err) || time.Since(start) >= l.Timeout {
-			return err
-		}
-		if !sleep(ctx, backoff) {
-			return context.Cause(ctx)
-		}
-	}
-}
-
-// isFatal reports whether err is a broker's rejection that a retry would get too.
-func isFatal(err error) bool {
-	code, ok := errors.AsType[*kerr.Error](err)
-	// A new leader may not serve the offset of a fetch yet.
-	return ok && !code.Retriable && code != kerr.OffsetOutOfRange
-}
-
-func (l *Load) count(change func(*Counts)) {
+func (l *load) count(change func(*Counts)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	change(&l.counts)
 }
 
-// warn logs each distinct error once, except those that are expected while brokers or connections
-// fail.
-func (l *Load) warn(request string, err error) {
-	if !isFatal(err) || errors.Is(err, kerr.ShareSessionNotFound) || errors.Is(err, kerr.InvalidShareSessionEpoch) {
-		return
-	}
-
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if text := fmt.Sprintf("%s: %v", request, err); len(l.warnings) < maxWarnings && !slices.Contains(l.warnings, text) {
-		l.warnings = append(l.warnings, text)
-		l.Logf("warning: %s", text)
-	}
-}
-
-// doubt records a reason why the run proves nothing, unless it is already recorded.
-func (l *Load) doubt(format string, args ...any) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if reason := fmt.Sprintf(format, args...); !slices.Contains(l.doubts, reason) {
-		l.doubts = append(l.doubts, reason)
-	}
-}
-
-// sleep waits for d, and reports false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
+// warn logs an error, except those that are expected while brokers or connections fail.
+func (l *load) warn(request string, err error) {
+	if workload.IsFatal(err) && !errors.Is(err, kerr.ShareSessionNotFound) && !errors.Is(err, kerr.InvalidShareSessionEpoch) {
+		l.Warn(request, err)
 	}
 }

@@ -9,7 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/oncemq/oncemq/internal/base/delay"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 const (
@@ -21,16 +22,16 @@ const (
 
 // member is a worker. It visits the leaders in turn on one goroutine.
 type member struct {
-	*Load
+	*load
 	membership
 	number   int32
 	rng      *rand.Rand
-	conns    *kgo.Client // nil while disconnected
+	conns    *workload.Client // nil while disconnected
 	sessions map[int32]*session
 }
 
-func newMember(l *Load, number int32) *member {
-	m := &member{Load: l, number: number, rng: rand.New(rand.NewPCG(l.Seed, uint64(number))), sessions: make(map[int32]*session)}
+func newMember(l *load, number int32) *member {
+	m := &member{load: l, number: number, rng: rand.New(rand.NewPCG(l.Seed, uint64(number))), sessions: make(map[int32]*session)}
 
 	// Kafka parses a member ID as a UUID.
 	uuid := binary.BigEndian.AppendUint64(nil, m.rng.Uint64())
@@ -42,32 +43,32 @@ func newMember(l *Load, number int32) *member {
 func (m *member) run(ctx context.Context) {
 	defer m.disconnect()
 	for ctx.Err() == nil && !m.ending.Load() {
-		r := m.routes.Load()
-		nodes := slices.Collect(maps.Keys(r.led))
+		routes := *m.routes.Load()
+		nodes := slices.Collect(maps.Keys(routes))
 		m.rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 
 		worked := false
 		for _, node := range nodes {
 			if err := m.connect(); err != nil {
-				m.doubt("create client: %v", err)
+				m.Doubt("%v", err)
 				return
 			}
 			if m.sessions[node] == nil {
-				m.sessions[node] = &session{member: m, node: node, topicID: r.topicID}
+				m.sessions[node] = &session{member: m, node: node}
 			}
-			worked = m.visit(ctx, m.sessions[node], r.led[node]) || worked
+			worked = m.visit(ctx, m.sessions[node], routes[node]) || worked
 		}
 
 		// Fetches that fail return at once.
 		if !worked {
-			sleep(ctx, fetchWait)
+			delay.Sleep(ctx, fetchWait)
 		}
 	}
 }
 
 func (m *member) connect() (err error) {
 	if m.conns == nil {
-		m.conns, err = kgo.NewClient(m.Client...)
+		m.conns, err = m.NewClient(m.Proxy.Dial)
 	}
 	return err
 }
@@ -122,7 +123,7 @@ func (m *member) nextAction() action {
 }
 
 // stallDuration is a little longer than a lock lasts.
-func (l *Load) stallDuration() time.Duration { return time.Duration(l.lockDuration.Load()) * 5 / 4 }
+func (l *load) stallDuration() time.Duration { return time.Duration(l.lockDuration.Load()) * 5 / 4 }
 
 // perform carries out an action without fetching.
 func (m *member) perform(ctx context.Context, s *session, a action, acks []ack) {
@@ -137,7 +138,7 @@ func (m *member) perform(ctx context.Context, s *session, a action, acks []ack) 
 		m.disconnect()
 	case stall:
 		m.count(func(c *Counts) { c.Stalls++ })
-		sleep(ctx, m.stallDuration())
+		delay.Sleep(ctx, m.stallDuration())
 		s.acknowledge(ctx, acks)
 	case repeat:
 		s.acknowledge(ctx, acks)

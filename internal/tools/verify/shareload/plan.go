@@ -30,7 +30,7 @@ const (
 
 // missingAction returns an action that has not taken effect yet. Members take those first, so that
 // even the shortest run has every case.
-func (l *Load) missingAction() (_ action, found bool) {
+func (l *load) missingAction() (_ action, found bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch c := &l.counts; {

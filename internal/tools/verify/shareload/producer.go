@@ -10,36 +10,31 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/sharehistory"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
-const (
-	// recordBytes is the size of a record's value.
-	recordBytes = 100
-	// A burst goes to one partition. It has one record, or as many as are due in burstInterval.
-	burstInterval = 20 * time.Millisecond
-)
+// A burst goes to one partition. It has one record, or as many as are due in burstInterval.
+const burstInterval = 20 * time.Millisecond
 
-func payloadOf(v sharehistory.Value) []byte {
-	return history.AppendPayload(nil, history.Value{Number: int64(v)}, recordBytes)
-}
+func payloadOf(v sharehistory.Value) []byte { return workload.Payload(history.Value{Number: int64(v)}) }
 
 // valueOf is the inverse of payloadOf.
 func valueOf(payload []byte) sharehistory.Value {
-	v, err := history.ParsePayload(payload)
-	if err != nil || len(payload) != recordBytes || v.Number < 1 {
+	v, err := workload.ParsePayload(payload)
+	if err != nil || v.Number < 1 {
 		return sharehistory.Unreadable
 	}
 	return sharehistory.Value(v.Number)
 }
 
 // produce writes bursts until stop has ended and no action is missing.
-func (l *Load) produce(ctx, stop context.Context, rng *rand.Rand) {
-	for partition := range l.Partitions {
+func (l *load) produce(ctx, stop context.Context, rng *rand.Rand) {
+	for partition := range l.Topic.Partitions {
 		l.send(ctx, partition)
 	}
 
-	records := max(int(l.Rate*burstInterval.Seconds()), 1)
-	ticker := time.NewTicker(time.Duration(float64(records) / l.Rate * float64(time.Second)))
+	records := max(int(l.LimitedRate()*burstInterval.Seconds()), 1)
+	ticker := time.NewTicker(time.Duration(float64(records) / l.LimitedRate() * float64(time.Second)))
 	defer ticker.Stop()
 	for start := time.Now(); ; {
 		if _, missing := l.missingAction(); stop.Err() != nil && (!missing || time.Since(start) >= l.Timeout) {
@@ -51,7 +46,7 @@ func (l *Load) produce(ctx, stop context.Context, rng *rand.Rand) {
 			return
 		}
 
-		partition := rng.Int32N(l.Partitions)
+		partition := rng.Int32N(l.Topic.Partitions)
 		for range records {
 			l.send(ctx, partition)
 		}
@@ -59,16 +54,16 @@ func (l *Load) produce(ctx, stop context.Context, rng *rand.Rand) {
 }
 
 // send writes a record, unless the producer's buffer is full. Only one goroutine may call it.
-func (l *Load) send(ctx context.Context, partition int32) {
-	if l.Producer.BufferedProduceRecords() >= l.Producer.OptValue(kgo.MaxBufferedRecords).(int64) {
+func (l *load) send(ctx context.Context, partition int32) {
+	if l.producer.BufferedProduceRecords() >= l.producer.OptValue(kgo.MaxBufferedRecords).(int64) {
 		return
 	}
 
 	value := sharehistory.Value(l.Sent.Add(1))
-	record := &kgo.Record{Topic: l.Topic, Partition: partition, Value: payloadOf(value)}
-	l.Producer.Produce(ctx, record, func(r *kgo.Record, err error) {
+	record := &kgo.Record{Topic: l.Topic.Name, Partition: partition, Value: payloadOf(value)}
+	l.producer.Produce(ctx, record, func(r *kgo.Record, err error) {
 		if err != nil {
-			l.doubt("a record was not acknowledged: %v", err)
+			l.Doubt("a record was not acknowledged: %v", err)
 			return
 		}
 		offset := batch.Offset(r.Offset)
@@ -79,22 +74,4 @@ func (l *Load) send(ctx context.Context, partition int32) {
 		l.ends[partition] = max(l.ends[partition], offset+1)
 		l.Acknowledged.Add(1)
 	})
-}
-
-// flush waits for the outcomes of all records.
-func (l *Load) flush(ctx context.Context) {
-	for {
-		before := l.Acknowledged.Load()
-		limited, cancel := context.WithTimeout(ctx, l.Timeout)
-		err := l.Producer.Flush(limited)
-		cancel()
-
-		if err == nil {
-			return
-		}
-		if l.Acknowledged.Load() == before {
-			l.doubt("records were still not acknowledged after %v", l.Timeout)
-			return
-		}
-	}
 }

@@ -8,22 +8,21 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/tools/verify/sharehistory"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 const (
-	fetchWait  = 50 * time.Millisecond
-	fetchBytes = 1 << 20
+	fetchWait = 50 * time.Millisecond
 	// A fetch asks for 1 to maxFetchRecords records, or for backlogRecords after a full response.
 	maxFetchRecords, backlogRecords = 20, 500
 	// The members stop after deliveryFactor times the records sent, plus deliverySlack, so that a
 	// broker that delivers without end cannot use up the memory.
-	deliveryFactor, deliverySlack = 2 * int64(DeliveryLimit), 1000
+	deliveryFactor, deliverySlack = 2 * int64(deliveryLimit), 1000
 )
 
 // acquired is a record whose lock a member has got.
@@ -42,9 +41,8 @@ type ack struct {
 
 // session is a member's share session at one node. It enters each request in the history.
 type session struct {
-	member  *member
-	node    int32
-	topicID [16]byte
+	member *member
+	node   int32
 
 	epoch      int32 // of the next request; 0 opens a session
 	partitions []int32
@@ -61,22 +59,18 @@ func (s *session) reset() {
 	s.partitions = nil
 }
 
-// advance follows the result of a request.
-func (s *session) advance(key kmsg.Key, err error) {
-	if err != nil {
-		s.member.warn(key.Name(), err)
-		s.reset()
-		return
-	}
-	s.epoch = s.epoch%math.MaxInt32 + 1
-}
-
-// call sends a request once.
+// call sends a request once, and advances or resets the session.
 func (s *session) call(ctx context.Context, req kmsg.Request) (sharehistory.Call, kmsg.Response, error) {
 	m := s.member
 	call := sharehistory.Call{Member: m.number, Began: m.history.Now()}
-	resp, err := m.conns.Broker(int(s.node)).Request(ctx, req)
+	resp, err := workload.Send[kmsg.Response](ctx, m.conns, workload.Node(s.node), req)
 	call.Ended = m.history.Now()
+
+	s.epoch = s.epoch%math.MaxInt32 + 1
+	if err != nil {
+		m.warn(kmsg.NameForKey(req.Key()), err)
+		s.reset()
+	}
 	return call, resp, err
 }
 
@@ -85,16 +79,12 @@ func (s *session) fetch(ctx context.Context, partitions []int32, acks []ack) (re
 	req := s.fetchRequest(partitions, acks)
 	s.partitions = partitions
 	call, untyped, err := s.call(ctx, req)
-	resp, _ := untyped.(*kmsg.ShareFetchResponse)
-	if err == nil {
-		err = kerr.ErrorForCode(resp.ErrorCode)
-	}
-	s.advance(kmsg.ShareFetch, err)
 	if err != nil {
 		s.settle(call, acks, nil)
 		return nil
 	}
 
+	resp := untyped.(*kmsg.ShareFetchResponse)
 	codes := make(map[int32]int16)
 	for _, topic := range resp.Topics {
 		for _, p := range topic.Partitions {
@@ -115,12 +105,12 @@ func (s *session) fetch(ctx context.Context, partitions []int32, acks []ack) (re
 func (s *session) fetchRequest(partitions []int32, acks []ack) *kmsg.ShareFetchRequest {
 	m := s.member
 	req := kmsg.NewPtrShareFetchRequest()
-	req.GroupID = &m.Topic
+	req.GroupID = &m.Topic.Name
 	req.MemberID = &m.id
 	req.ShareSessionEpoch = s.epoch
 	req.MaxWaitMillis = int32(fetchWait.Milliseconds())
 	req.MinBytes = 1
-	req.MaxBytes = fetchBytes
+	req.MaxBytes = workload.FetchBytes
 	req.MaxRecords = 1 + m.rng.Int32N(maxFetchRecords)
 	if s.backlog {
 		req.MaxRecords = backlogRecords
@@ -129,7 +119,7 @@ func (s *session) fetchRequest(partitions []int32, acks []ack) *kmsg.ShareFetchR
 	req.ShareAcquireMode = int8(m.number % 2) // batch_optimized or record_limit
 
 	// A request names the partitions that it adds or acknowledges.
-	topic := kmsg.ShareFetchRequestTopic{TopicID: s.topicID}
+	topic := kmsg.ShareFetchRequestTopic{TopicID: m.topic.ID}
 	for _, partition := range partitions {
 		p := kmsg.ShareFetchRequestTopicPartition{Partition: partition}
 		for _, b := range ackBatches(acks, partition) {
@@ -145,7 +135,7 @@ func (s *session) fetchRequest(partitions []int32, acks []ack) *kmsg.ShareFetchR
 
 	dropped := slices.DeleteFunc(slices.Clone(s.partitions), func(p int32) bool { return slices.Contains(partitions, p) })
 	if len(dropped) > 0 {
-		req.ForgottenTopicsData = []kmsg.ShareFetchRequestForgottenTopicsData{{TopicID: s.topicID, Partitions: dropped}}
+		req.ForgottenTopicsData = []kmsg.ShareFetchRequestForgottenTopicsData{{TopicID: m.topic.ID, Partitions: dropped}}
 	}
 	return req
 }
@@ -155,7 +145,7 @@ func (s *session) fetchRequest(partitions []int32, acks []ack) *kmsg.ShareFetchR
 func (s *session) receive(call sharehistory.Call, p *kmsg.ShareFetchResponseTopicPartition) (records []acquired) {
 	m := s.member
 	values := make(map[int64]sharehistory.Value)
-	decoded, _ := decode(m.conns, &kmsg.FetchResponseTopicPartition{RecordBatches: p.Records}, 0)
+	decoded, _ := m.conns.Decode(&kmsg.FetchResponseTopicPartition{RecordBatches: p.Records}, 0)
 	for _, r := range decoded.Records {
 		values[r.Offset] = valueOf(r.Value)
 	}
@@ -175,21 +165,15 @@ func (s *session) receive(call sharehistory.Call, p *kmsg.ShareFetchResponseTopi
 	return records
 }
 
-// decode returns the records from an offset on, and the offset after them.
-func decode(client *kgo.Client, p *kmsg.FetchResponseTopicPartition, from int64) (kgo.FetchPartition, int64) {
-	decompressor := client.OptValue(kgo.WithDecompressor).(kgo.Decompressor)
-	return kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: from}, p, decompressor, nil)
-}
-
 // countDelivery counts a delivery, or ends the members and reports false if there are too many.
-func (l *Load) countDelivery() (ok bool) {
+func (l *load) countDelivery() (ok bool) {
 	l.count(func(c *Counts) {
 		if ok = int64(c.Deliveries) < deliveryFactor*l.Sent.Load()+deliverySlack; ok {
 			c.Deliveries++
 		}
 	})
 	if !ok {
-		l.doubt("the members got far more records than were sent")
+		l.Doubt("the members got far more records than were sent")
 		l.ending.Store(true)
 	}
 	return ok
@@ -198,28 +182,22 @@ func (l *Load) countDelivery() (ok bool) {
 // acknowledge sends acknowledgments without fetching. The session must be open.
 func (s *session) acknowledge(ctx context.Context, acks []ack) {
 	m := s.member
-	topic := kmsg.ShareAcknowledgeRequestTopic{TopicID: s.topicID}
-	for partition := range m.Partitions {
+	topic := kmsg.ShareAcknowledgeRequestTopic{TopicID: m.topic.ID}
+	for partition := range m.Topic.Partitions {
 		if batches := ackBatches(acks, partition); batches != nil {
 			topic.Partitions = append(topic.Partitions, kmsg.ShareAcknowledgeRequestTopicPartition{Partition: partition, AcknowledgementBatches: batches})
 		}
 	}
 	req := kmsg.NewPtrShareAcknowledgeRequest()
-	req.GroupID = &m.Topic
+	req.GroupID = &m.Topic.Name
 	req.MemberID = &m.id
 	req.ShareSessionEpoch = s.epoch
 	req.Topics = append(req.Topics, topic)
 
-	call, untyped, err := s.call(ctx, req)
-	resp, _ := untyped.(*kmsg.ShareAcknowledgeResponse)
-	if err == nil {
-		err = kerr.ErrorForCode(resp.ErrorCode)
-	}
-	s.advance(kmsg.ShareAcknowledge, err)
-
+	call, resp, err := s.call(ctx, req)
 	codes := make(map[int32]int16)
 	if err == nil {
-		for _, topic := range resp.Topics {
+		for _, topic := range resp.(*kmsg.ShareAcknowledgeResponse).Topics {
 			for _, p := range topic.Partitions {
 				codes[p.Partition] = p.ErrorCode
 			}
@@ -276,7 +254,7 @@ func (c *Counts) addAck(a ack, outcome sharehistory.Outcome) {
 		c.NotLocked++
 	case a.kind == share.Release:
 		c.Released++
-	case a.count >= DeliveryLimit: // the record would not return even if the broker ignored this
+	case a.count >= deliveryLimit: // the record would not return even if the broker ignored this
 	case a.kind == share.Accept:
 		c.acceptConfirmed = true
 	case a.kind == share.Reject:

@@ -24,42 +24,14 @@ const (
 	Stuck            history.Kind = "stuck"
 )
 
-const (
-	// maxExamples limits the examples of each kind.
-	maxExamples = 5
-	// maxCycleNames limits the transactions that the example of a cycle names.
-	maxCycleNames = 4
-)
-
-// Result has the violations of a History.
-type Result struct {
-	Counts   map[history.Kind]int // only the kinds that occurred
-	Examples []Example            // the first few of each kind
-}
-
-// Example describes one violation.
-type Example struct {
-	Kind      history.Kind
-	Partition int32
-	Offsets   []batch.Offset // those that Detail names, in that order
-	Detail    string
-}
-
-func (r *Result) add(kind history.Kind, partition int32, offsets []batch.Offset, format string, args ...any) {
-	if r.Counts == nil {
-		r.Counts = make(map[history.Kind]int)
-	}
-	r.Counts[kind]++
-	if r.Counts[kind] <= maxExamples {
-		r.Examples = append(r.Examples, Example{kind, partition, offsets, fmt.Sprintf(format, args...)})
-	}
-}
+// maxCycleNames limits the transactions that the evidence of a cycle names.
+const maxCycleNames = 4
 
 // Check returns the violations. It does not change the History.
-func (h *History) Check() Result {
+func (h *History) Check() history.Findings {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	r := Result{maps.Clone(h.found.Counts), slices.Clone(h.found.Examples)}
+	r := history.Findings{Violations: maps.Clone(h.found.Violations), Evidence: slices.Clone(h.found.Evidence)}
 	for id := range ID(len(h.transactions)) {
 		h.checkOutcome(id, &r)
 		h.checkOffsets(id, &r)
@@ -109,7 +81,7 @@ func (h *History) parts(t *transaction) (parts []part) {
 }
 
 // checkOutcome compares the visibility of a transaction's parts with each other and its outcome.
-func (h *History) checkOutcome(id ID, r *Result) {
+func (h *History) checkOutcome(id ID, r *history.Findings) {
 	t := h.transactions[id]
 	parts := h.parts(t)
 	find := func(match func(part) bool) (p part, ok bool) {
@@ -123,14 +95,14 @@ func (h *History) checkOutcome(id ID, r *Result) {
 	read, isRead := find(func(p part) bool { return p.read })
 	early, isEarly := find(func(p part) bool { return p.early })
 	report := func(kind history.Kind, p part, text string) {
-		r.add(kind, p.partition, []batch.Offset{p.offset}, "%s: its %v %s", h.describe(id), p, text)
+		r.Add(kind, p.partition, []batch.Offset{p.offset}, "%s: its %v %s", h.describe(id), p, text)
 	}
 	switch {
 	case t.outcome == Aborted && isRead:
 		report(AbortedRead, read, "was read")
 	case t.outcome == Aborted:
 	case isPresent && isMissing:
-		r.add(Torn, missing.partition, []batch.Offset{missing.offset, present.offset},
+		r.Add(Torn, missing.partition, []batch.Offset{missing.offset, present.offset},
 			"%s: its %v is missing, but its %v is visible", h.describe(id), missing, present)
 	case t.outcome == Committed && isMissing:
 		report(Lost, missing, "is missing, and no other part is visible")
@@ -145,23 +117,23 @@ func (h *History) checkOutcome(id ID, r *Result) {
 }
 
 // checkOffsets compares the offsets at which a transaction's records were acknowledged and read.
-func (h *History) checkOffsets(id ID, r *Result) {
+func (h *History) checkOffsets(id ID, r *history.Findings) {
 	for i, w := range h.transactions[id].writes {
 		if w.read >= 0 && w.acknowledged >= 0 && w.read != w.acknowledged && !w.duplicated {
-			r.add(history.WrongOffset, w.partition, []batch.Offset{w.acknowledged, w.read},
+			r.Add(history.WrongOffset, w.partition, []batch.Offset{w.acknowledged, w.read},
 				"record %d of transaction %d was acknowledged at offset %d, but is at %d", i, id, w.acknowledged, w.read)
 		}
 	}
 }
 
 // checkReads compares the reads of a partition with its last read.
-func (h *History) checkReads(partition int32, r *Result) {
+func (h *History) checkReads(partition int32, r *history.Findings) {
 	p := &h.partitions[partition]
 	for _, read := range p.reads {
 		first, _ := slices.BinarySearch(p.visible, read.start)
 		last, _ := slices.BinarySearch(p.visible, read.end)
 		if int(read.count) < last-first {
-			r.add(SkippedRead, partition, []batch.Offset{read.start, read.end - 1},
+			r.Add(SkippedRead, partition, []batch.Offset{read.start, read.end - 1},
 				"transaction %d read offsets %d to %d, and got %d of their %d committed records",
 				read.reader, read.start, read.end-1, read.count, last-first)
 		}
@@ -170,7 +142,7 @@ func (h *History) checkReads(partition int32, r *Result) {
 
 // checkCycles searches the read dependencies depth first, and counts each edge that closes a cycle.
 // It keeps its own stack, because a chain of dependencies can be as long as the history.
-func (h *History) checkCycles(r *Result) {
+func (h *History) checkCycles(r *history.Findings) {
 	const unvisited, finished = 0, -1
 	depth := make([]int32, len(h.transactions)) // position in path plus 1, while it is there
 	next := make([]int32, len(h.transactions))  // index of the next source to follow
@@ -200,7 +172,7 @@ func (h *History) checkCycles(r *Result) {
 	}
 }
 
-func (h *History) reportCycle(cycle []ID, r *Result) {
+func (h *History) reportCycle(cycle []ID, r *history.Findings) {
 	var names []string
 	for _, id := range cycle[:min(len(cycle), maxCycleNames)] {
 		names = append(names, h.describe(id))
@@ -208,6 +180,6 @@ func (h *History) reportCycle(cycle []ID, r *Result) {
 	if more := len(cycle) - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
 	}
-	r.add(ReadCycle, h.transactions[cycle[0]].writes[0].partition, nil,
+	r.Add(ReadCycle, h.transactions[cycle[0]].writes[0].partition, nil,
 		"each has read a record of the next: %s, transaction %d", strings.Join(names, ", "), cycle[0])
 }

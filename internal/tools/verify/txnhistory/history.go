@@ -134,7 +134,7 @@ type History struct {
 	transactions []*transaction
 	partitions   []partition
 	groups       map[string]*group
-	found        Result // what needs no later event to be a violation
+	found        history.Findings // what needs no later event to be a violation
 }
 
 // New returns an empty History for a topic with that many partitions.
@@ -210,7 +210,7 @@ func (h *History) FetchedOffset(groupName string, partition int32, got GroupOffs
 		}
 	}
 	if got != g.current {
-		h.found.add(WrongGroupOffset, partition, []batch.Offset{got.Offset, g.current.Offset},
+		h.found.Add(WrongGroupOffset, partition, []batch.Offset{got.Offset, g.current.Offset},
 			"group %s has offset %d from transaction %d after offset %d from transaction %d",
 			groupName, got.Offset, got.By, g.current.Offset, g.current.By)
 	}
@@ -253,7 +253,7 @@ func (h *History) observe(partition int32, r Record) *write {
 	id, index := r.Value.Transaction, r.Value.Index
 	if id < 0 || int(id) >= len(h.transactions) || index < 0 || index >= int64(len(h.transactions[id].writes)) ||
 		h.transactions[id].writes[index].partition != partition {
-		h.found.add(history.Phantom, partition, []batch.Offset{r.Offset}, "offset %d has a record that was not sent there", r.Offset)
+		h.found.Add(history.Phantom, partition, []batch.Offset{r.Offset}, "offset %d has a record that was not sent there", r.Offset)
 		return nil
 	}
 	t := h.transactions[id]
@@ -263,7 +263,7 @@ func (h *History) observe(partition int32, r Record) *write {
 		w.read, w.early = r.Offset, t.outcome == Aborted
 	case w.read != r.Offset && !w.duplicated:
 		w.duplicated = true
-		h.found.add(history.Duplicate, partition, []batch.Offset{w.read, r.Offset},
+		h.found.Add(history.Duplicate, partition, []batch.Offset{w.read, r.Offset},
 			"record %d of transaction %d is at offsets %d and %d", index, id, w.read, r.Offset)
 	}
 	return w
@@ -285,7 +285,7 @@ func (h *History) Stalled(partition int32, lastStable, highWatermark batch.Offse
 			}
 		}
 	}
-	h.found.add(Stuck, partition, []batch.Offset{lastStable, highWatermark},
+	h.found.Add(Stuck, partition, []batch.Offset{lastStable, highWatermark},
 		"the last stable offset stays at %d, below the high watermark %d, because of %s", lastStable, highWatermark, owner)
 }
 
@@ -293,7 +293,7 @@ func (h *History) Stalled(partition int32, lastStable, highWatermark batch.Offse
 func (h *History) Unstable(groupName string, partition int32) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.found.add(Stuck, partition, nil, "group %s keeps a pending offset", groupName)
+	h.found.Add(Stuck, partition, nil, "group %s keeps a pending offset", groupName)
 }
 
 // describe names a transaction in the evidence.

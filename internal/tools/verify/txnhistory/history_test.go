@@ -55,16 +55,16 @@ type counts = map[history.Kind]int
 func expect(t *testing.T, f *fixture, want counts, evidence string) {
 	t.Helper()
 	got := f.Check()
-	if !maps.Equal(got.Counts, want) {
+	if !maps.Equal(got.Violations, want) {
 		t.Fatalf("result = %+v, want counts %v", got, want)
 	}
-	for _, e := range got.Examples {
+	for _, e := range got.Evidence {
 		if strings.Contains(e.Detail, evidence) {
 			return
 		}
 	}
 	if len(want) > 0 {
-		t.Errorf("examples = %+v, want one with %q", got.Examples, evidence)
+		t.Errorf("examples = %+v, want one with %q", got.Evidence, evidence)
 	}
 }
 
@@ -92,7 +92,7 @@ func TestOutcomeMustMatchVisibleParts(t *testing.T) {
 			case subset != 0 && subset != 7:
 				want = counts{Torn: 1}
 			}
-			if got := f.Check(); !maps.Equal(got.Counts, want) {
+			if got := f.Check(); !maps.Equal(got.Violations, want) {
 				t.Errorf("%v with the parts %03b: result = %+v, want counts %v", outcome, subset, got, want)
 			}
 		}
@@ -202,7 +202,7 @@ func TestOnlyACycleOfReadsIsAViolation(t *testing.T) {
 		last := records[length-1]
 		f.Read(0, 0, last.Offset, last.Offset+1, []Record{last})
 		got := f.Check()
-		if got.Counts[ReadCycle] == 0 || len(got.Counts) != 1 || len(got.Examples) > maxExamples || len(got.Examples[0].Detail) > 300 {
+		if got.Violations[ReadCycle] == 0 || len(got.Violations) != 1 || len(got.Evidence) > history.MaxEvidence || len(got.Evidence[0].Detail) > 300 {
 			t.Errorf("cycle of %d: result = %.500v, want only cycles, with a few short examples", length, got)
 		}
 	}

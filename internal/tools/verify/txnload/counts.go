@@ -4,6 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/tools/verify/txnhistory"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 // Counts says what the transactions of a run have exercised.
@@ -60,22 +61,12 @@ func (c *Counts) addDelayed(key kmsg.Key, old bool) {
 	}
 }
 
-// gaps returns the reasons why a run with these counts proves nothing.
-func (c Counts) gaps(chaos bool) (reasons []string) {
-	for _, need := range []struct {
-		met    bool
-		reason string
-	}{
-		{c.CommittedOld > 0, "no transaction of the old protocol was committed"},
-		{c.CommittedNew > 0 || !c.NewProtocol, "no transaction of the new protocol was committed"},
-		{c.Aborted > 0, "no transaction was aborted"},
-		{c.WithOffsets > 0, "no transaction committed an offset"},
-		{c.Fenced > 0, "no producer was fenced"},
-		{c.DelayedOldEnds > 0 || !chaos, "no delayed EndTxn of the old protocol was delivered"},
-	} {
-		if !need.met {
-			reasons = append(reasons, need.reason)
-		}
-	}
-	return reasons
+// require makes a run inconclusive unless these counts have every case.
+func (c Counts) require(r *workload.Runner) {
+	r.Require(c.CommittedOld > 0, "no transaction of the old protocol was committed")
+	r.Require(c.CommittedNew > 0 || !c.NewProtocol, "no transaction of the new protocol was committed")
+	r.Require(c.Aborted > 0, "no transaction was aborted")
+	r.Require(c.WithOffsets > 0, "no transaction committed an offset")
+	r.Require(c.Fenced > 0, "no producer was fenced")
+	r.Require(c.DelayedOldEnds > 0 || !r.Chaos, "no delayed EndTxn of the old protocol was delivered")
 }

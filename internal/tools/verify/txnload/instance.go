@@ -2,16 +2,16 @@ package txnload
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 	"github.com/oncemq/oncemq/internal/tools/verify/txnhistory"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 const (
@@ -24,7 +24,8 @@ const (
 // instance is one run of a transactional producer, with its own connections. It has one request in
 // flight at a time.
 type instance struct {
-	*client
+	client          *workload.Client
+	topic           *rawclient.Topic
 	transactionalID string
 	old             bool // it keeps its epoch, and adds its participants itself
 
@@ -32,6 +33,19 @@ type instance struct {
 	epoch     batch.Epoch
 	sequences map[int32]batch.Sequence // the next one, by partition
 	added     map[int32]bool           // the partitions that an old instance has added
+	attempts  workload.Attempts        // of the last request
+}
+
+// call sends a request until it succeeds, fails for good or times out.
+func (in *instance) call(ctx context.Context, to workload.Route, req kmsg.Request) (resp kmsg.Response, err error) {
+	if resp, in.attempts, err = workload.Call[kmsg.Response](ctx, in.client, to, req); err != nil {
+		return nil, fmt.Errorf("%s: %w", kmsg.NameForKey(req.Key()), err)
+	}
+	return resp, nil
+}
+
+func (in *instance) coordinator() workload.Route {
+	return workload.TransactionCoordinator(in.transactionalID)
 }
 
 // setPair starts an epoch.
@@ -46,16 +60,11 @@ func (in *instance) init(ctx context.Context) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = &in.transactionalID, int32(transactionTimeout.Milliseconds())
 	req.ProducerID, req.ProducerEpoch = int64(in.id), int16(in.epoch)
-	return in.call(ctx, kmsg.InitProducerID, transactionCoordinator(in.transactionalID), func(b *kgo.Broker) error {
-		resp, err := req.RequestWith(ctx, b)
-		if err != nil {
-			return err
-		}
-		if resp.ErrorCode == 0 {
-			in.setPair(resp.ProducerID, resp.ProducerEpoch)
-		}
-		return kerr.ErrorForCode(resp.ErrorCode)
-	})
+	resp, err := in.call(ctx, in.coordinator(), req)
+	if r, ok := resp.(*kmsg.InitProducerIDResponse); ok {
+		in.setPair(r.ProducerID, r.ProducerEpoch)
+	}
+	return err
 }
 
 // addPartition makes a partition a participant, unless the broker does that or it already is one.
@@ -67,16 +76,8 @@ func (in *instance) addPartition(ctx context.Context, partition int32) error {
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch = in.transactionalID, int64(in.id), int16(in.epoch)
 	req.Topics = []kmsg.AddPartitionsToTxnRequestTopic{{Topic: in.topic.Name, Partitions: []int32{partition}}}
 	in.added[partition] = true
-	return in.call(ctx, kmsg.AddPartitionsToTxn, transactionCoordinator(in.transactionalID), func(b *kgo.Broker) error {
-		resp, err := req.RequestWith(ctx, b)
-		switch {
-		case err != nil:
-			return err
-		case len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1:
-			return errNoResult
-		}
-		return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
-	})
+	_, err := in.call(ctx, in.coordinator(), req)
+	return err
 }
 
 // produce sends one batch, and returns its offset. After an error the instance needs a new epoch.
@@ -90,20 +91,14 @@ func (in *instance) produce(ctx context.Context, partition int32, payloads [][]b
 	raw := b.Bytes()
 	raw[rawclient.FieldAttributes+1] |= rawclient.AttributeTransactional
 	rawclient.Seal(raw)
-	err = in.call(ctx, kmsg.Produce, leaderOf(partition), func(b *kgo.Broker) error {
-		req := rawclient.ProduceRequest(0, in.topic, partition, raw)
-		req.TransactionID, req.TimeoutMillis = &in.transactionalID, int32(produceTimeout.Milliseconds())
-		resp, err := req.RequestWith(ctx, b)
-		switch {
-		case err != nil:
-			return err
-		case len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1:
-			return errNoResult
-		}
-		base = batch.Offset(resp.Topics[0].Partitions[0].BaseOffset)
-		return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
-	})
-	return base, err
+
+	req := rawclient.ProduceRequest(0, *in.topic, partition, raw)
+	req.TransactionID, req.TimeoutMillis = &in.transactionalID, int32(produceTimeout.Milliseconds())
+	resp, err := in.call(ctx, workload.Leader(in.topic.Name, partition), req)
+	if err != nil {
+		return 0, err
+	}
+	return batch.Offset(resp.(*kmsg.ProduceResponse).Topics[0].Partitions[0].BaseOffset), nil
 }
 
 // addOffsets makes a group's coordinator a participant, unless the broker does that.
@@ -113,13 +108,8 @@ func (in *instance) addOffsets(ctx context.Context, group string) error {
 	}
 	req := kmsg.NewPtrAddOffsetsToTxnRequest()
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Group = in.transactionalID, int64(in.id), int16(in.epoch), group
-	return in.call(ctx, kmsg.AddOffsetsToTxn, transactionCoordinator(in.transactionalID), func(b *kgo.Broker) error {
-		resp, err := req.RequestWith(ctx, b)
-		if err != nil {
-			return err
-		}
-		return kerr.ErrorForCode(resp.ErrorCode)
-	})
+	_, err := in.call(ctx, in.coordinator(), req)
+	return err
 }
 
 // sendOffset adds an offset to the transaction, with the transaction's number as its metadata.
@@ -135,18 +125,8 @@ func (in *instance) sendOffset(ctx context.Context, group string, partition int3
 		Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{
 			{Partition: partition, Offset: int64(o.Offset), LeaderEpoch: -1, Metadata: new(strconv.Itoa(int(o.By)))},
 		}}}
-	err = in.call(ctx, kmsg.TxnOffsetCommit, groupCoordinator(group), func(b *kgo.Broker) error {
-		resp, err := req.RequestWith(ctx, b)
-		switch {
-		case err != nil:
-			unanswered = true
-			return err
-		case len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1:
-			return errNoResult
-		}
-		return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
-	})
-	return unanswered, err
+	_, err = in.call(ctx, workload.GroupCoordinator(group), req)
+	return in.attempts.Unanswered > 0, err
 }
 
 // end commits or aborts the transaction.
@@ -154,14 +134,9 @@ func (in *instance) end(ctx context.Context, commit bool) error {
 	req := kmsg.NewPtrEndTxnRequest()
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Commit = in.transactionalID, int64(in.id), int16(in.epoch), commit
 	clear(in.added)
-	return in.call(ctx, kmsg.EndTxn, transactionCoordinator(in.transactionalID), func(b *kgo.Broker) error {
-		resp, err := req.RequestWith(ctx, b)
-		if err != nil {
-			return err
-		}
-		if resp.ErrorCode == 0 && !in.old {
-			in.setPair(resp.ProducerID, resp.ProducerEpoch)
-		}
-		return kerr.ErrorForCode(resp.ErrorCode)
-	})
+	resp, err := in.call(ctx, in.coordinator(), req)
+	if r, ok := resp.(*kmsg.EndTxnResponse); ok && !in.old {
+		in.setPair(r.ProducerID, r.ProducerEpoch)
+	}
+	return err
 }

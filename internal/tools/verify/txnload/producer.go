@@ -2,15 +2,21 @@ package txnload
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
 	"github.com/oncemq/oncemq/internal/tools/verify/txnhistory"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 const (
@@ -28,7 +34,8 @@ const (
 // producer is an application that runs transactions one after another, through any number of
 // instances. Its consumer group has no members, and reads one partition.
 type producer struct {
-	*Load
+	*load
+	number    int32
 	name      string // in warnings and evidence
 	old       bool
 	rng       *rand.Rand
@@ -43,13 +50,20 @@ type producer struct {
 
 // start returns a new instance, which has fenced the earlier ones.
 func (p *producer) start(ctx context.Context) (*instance, error) {
-	c, err := newClient(p.Options, p.holder.Dial, p.old)
+	var options []kgo.Opt
+	if p.old { // it has the versions of Java 3.9
+		versions := kversion.V3_9_0()
+		versions.SetMaxKeyVersion(int16(kmsg.AddPartitionsToTxn), 3) // later ones are for brokers
+		options = append(options, kgo.MaxVersions(versions))
+	}
+	c, err := p.NewClient(p.holder.Dial, options...)
 	if err != nil {
 		return nil, err
 	}
-	in := &instance{client: c, transactionalID: fmt.Sprintf("%s-%d", p.group, p.abandoned), old: p.old, id: -1, epoch: -1}
+
+	in := &instance{client: c, topic: &p.topic, transactionalID: fmt.Sprintf("%s-%d", p.group, p.abandoned), old: p.old, id: -1, epoch: -1}
 	if err := in.init(ctx); err != nil {
-		c.conns.Close()
+		c.Close()
 		return nil, err
 	}
 	return in, nil
@@ -58,7 +72,7 @@ func (p *producer) start(ctx context.Context) (*instance, error) {
 // replace closes the instance without ending its transaction. next may be nil.
 func (p *producer) replace(next *instance) {
 	if p.in != nil {
-		p.in.conns.Close()
+		p.in.client.Close()
 	}
 	p.in, p.spent = next, false
 }
@@ -78,7 +92,7 @@ func (p *producer) prepare(ctx context.Context) error {
 // even after that.
 func (p *producer) run(ctx, stop context.Context) {
 	for _, plan := range opening {
-		plan.bursts = randomBursts(p.rng, p.Partitions)
+		plan.bursts = randomBursts(p.rng, p.Topic.Partitions)
 		if p.transact(ctx, plan) != nil && stop.Err() != nil {
 			return
 		}
@@ -87,13 +101,13 @@ func (p *producer) run(ctx, stop context.Context) {
 	for stop.Err() == nil {
 		began := time.Now()
 		plan := randomPlan(p.rng, p.old, deadline.Sub(began) > abandonMargin)
-		plan.bursts = randomBursts(p.rng, p.Partitions)
+		plan.bursts = randomBursts(p.rng, p.Topic.Partitions)
 		_ = p.transact(ctx, plan) // it has counted the failure
 		records := 0
 		for _, b := range plan.bursts {
 			records += b.records
 		}
-		sleep(stop, time.Duration(float64(records*producers)/p.Rate*float64(time.Second))-time.Since(began))
+		delay.Sleep(stop, time.Duration(float64(records*producers)/p.LimitedRate()*float64(time.Second))-time.Since(began))
 	}
 }
 
@@ -110,7 +124,7 @@ type attempt struct {
 // transact runs one transaction, and returns an error unless it went according to plan.
 func (p *producer) transact(ctx context.Context, plan plan) error {
 	if err := p.prepare(ctx); err != nil {
-		p.warn(ctx, p.name, err)
+		p.warn(ctx, err)
 		return err
 	}
 	a := &attempt{plan: plan, id: p.history.Begin(p.name)}
@@ -121,7 +135,7 @@ func (p *producer) transact(ctx context.Context, plan plan) error {
 	switch {
 	case a.successor != nil:
 		p.replace(a.successor)
-		if isFatal(err) {
+		if workload.IsFatal(err) {
 			err = nil
 		}
 	case a.fate == crash, a.fate == crashInCommit, a.fate == abandon:
@@ -130,10 +144,17 @@ func (p *producer) transact(ctx context.Context, plan plan) error {
 		p.spent = true
 	}
 	if err != nil {
-		p.warn(ctx, p.name, err)
+		p.warn(ctx, err)
 	}
 	p.count(func(c *Counts) { c.add(a, p.old, err) })
 	return err
+}
+
+// warn logs a failure, unless the run was aborted.
+func (p *producer) warn(ctx context.Context, err error) {
+	if ctx.Err() == nil {
+		p.Warn("a transaction failed ("+p.name+")", err)
+	}
 }
 
 // fill sends the parts of a transaction.
@@ -173,7 +194,7 @@ func (p *producer) write(ctx context.Context, id txnhistory.ID, b burst) error {
 	}
 	p.Acknowledged.Add(int64(b.records))
 	p.lastOffsets[b.partition].Store(int64(base) + int64(b.records) - 1)
-	p.count(func(c *Counts) { c.Resent += p.in.attempts - 1 })
+	p.count(func(c *Counts) { c.Resent += p.in.attempts.Sent - 1 })
 	return nil
 }
 
@@ -226,7 +247,7 @@ func (p *producer) consume(ctx context.Context, a *attempt) error {
 	if err != nil {
 		return err
 	}
-	f, err := p.in.fetch(ctx, p.input, from, inputBytes)
+	f, err := p.fetch(ctx, p.in.client, p.input, from, inputBytes)
 	if err != nil {
 		return err
 	}
@@ -274,10 +295,11 @@ func (p *producer) commit(ctx context.Context, a *attempt) error {
 	a.outcome = txnhistory.Unknown
 	p.history.SetOutcome(a.id, a.outcome)
 	err := p.in.end(ctx, true)
+	fenced := errors.Is(err, kerr.ProducerFenced) || errors.Is(err, kerr.InvalidProducerEpoch)
 	switch {
 	case err == nil:
 		a.outcome = txnhistory.Committed
-	case isFenced(err) && p.in.attempts == 1: // the rejection of a retry says nothing about the first attempt
+	case fenced && p.in.attempts.Sent == 1: // the rejection of a retry says nothing about the first attempt
 		a.outcome = txnhistory.Aborted
 	}
 	p.history.SetOutcome(a.id, a.outcome)

@@ -1,75 +1,64 @@
 package txnload
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/tools/verify/txnhistory"
+	"github.com/oncemq/oncemq/internal/tools/verify/workload"
 )
 
 const (
-	readBackBytes = 1 << 20
 	// pollInterval is the wait after a fetch without progress.
 	pollInterval = 20 * time.Millisecond
-	// A read ends after readFactor times the records sent, plus readSlack, to limit its memory.
-	readFactor, readSlack = 4, 1000
+	// closeInterval is the wait after a closing transaction has failed.
+	closeInterval = 200 * time.Millisecond
 )
 
-// Result is the outcome of a run.
-type Result struct {
-	txnhistory.Result
-	Transactions Counts
-	Inconclusive []string // reasons why the absence of violations proves nothing
-}
-
-// Check ends all transactions, reads the topic and the groups' offsets, and checks the history. The
-// result is meaningless if ctx has ended.
-func (l *Load) Check(ctx context.Context) Result {
+// check ends all transactions, reads the topic and the groups' offsets, and checks the history.
+func (l *load) check(ctx context.Context) {
 	// The closing transactions alone do not make a run conclusive.
-	gaps := l.counts.gaps(l.Chaos)
-	err := l.each(func(i int, p *producer) error { return p.close(ctx, int32(i)) })
+	duringLoad := l.counts
+	err := l.each(ctx, (*producer).close)
 	if err != nil {
-		l.doubt("a producer could not commit after the load: %v", err)
+		l.Doubt("a producer could not commit after the load: %v", err)
 	}
 	closed := err == nil
-	var reading sync.WaitGroup
-	failures := make([]error, l.Partitions)
-	for partition := range l.Partitions {
-		reading.Go(func() {
-			if err := l.readBack(ctx, partition, closed); err != nil {
-				failures[partition] = fmt.Errorf("partition %d was not read to its end: %w", partition, err)
-			}
-		})
-	}
-	reading.Wait()
-	if err := cmp.Or(failures...); err != nil {
-		l.doubt("%v", err)
+
+	err = workload.Each(l.Topic.Partitions, func(partition int32) error {
+		if err := l.readBack(ctx, partition, closed); err != nil {
+			return fmt.Errorf("partition %d was not read to its end: %w", partition, err)
+		}
+		return nil
+	})
+	if err != nil {
+		l.Doubt("%v", err)
 	}
 	if closed {
-		if err := l.each(func(_ int, p *producer) error { return p.readBackOffset(ctx) }); err != nil {
-			l.doubt("the last offset of a consumer group was not read: %v", err)
+		if err := l.each(ctx, (*producer).readOffset); err != nil {
+			l.Doubt("the last offset of a consumer group was not read: %v", err)
 		}
 	}
-	return Result{l.history.Check(), l.counts, append(l.doubts, gaps...)}
+
+	duringLoad.require(l.Runner)
+	l.Findings = l.history.Check()
 }
 
 // close commits a last transaction, which shows that the transactional ID still works. Together,
 // the producers write one record to each partition.
-func (p *producer) close(ctx context.Context, number int32) error {
-	closing := plan{bursts: []burst{{number % p.Partitions, 1}}, release: true}
-	for partition := number + producers; partition < p.Partitions; partition += producers {
+func (p *producer) close(ctx context.Context) error {
+	closing := plan{bursts: []burst{{p.number % p.Topic.Partitions, 1}}, release: true}
+	for partition := p.number + producers; partition < p.Topic.Partitions; partition += producers {
 		closing.bursts = append(closing.bursts, burst{partition, 1})
 	}
 	for start := time.Now(); ; {
 		err := p.transact(ctx, closing)
-		if err == nil || time.Since(start) >= p.Timeout || !sleep(ctx, maxBackoff) {
+		if err == nil || time.Since(start) >= p.Timeout || !delay.Sleep(ctx, closeInterval) {
 			return err
 		}
 	}
@@ -77,12 +66,12 @@ func (p *producer) close(ctx context.Context, number int32) error {
 
 // readBack reads a partition past its closing record. Unless closed is set there may be none, and
 // transactions may be open, so it reads what is stable.
-func (l *Load) readBack(ctx context.Context, partition int32, closed bool) error {
-	c, err := newClient(l.Options, l.Proxy.Dial, false)
+func (l *load) readBack(ctx context.Context, partition int32, closed bool) error {
+	c, err := l.NewClient(l.Proxy.Dial)
 	if err != nil {
 		return err
 	}
-	defer c.conns.Close()
+	defer c.Close()
 	patience := l.Timeout
 	if l.counts.Abandoned > 0 {
 		patience += transactionTimeout
@@ -90,7 +79,7 @@ func (l *Load) readBack(ctx context.Context, partition int32, closed bool) error
 	last := batch.Offset(l.lastOffsets[partition].Load())
 	// idle leaves out the time of failed requests, in which nothing is known to be stuck.
 	for next, idle := batch.Offset(0), time.Duration(0); ; {
-		f, err := c.fetch(ctx, partition, next, readBackBytes)
+		f, err := l.fetch(ctx, c, partition, next, workload.FetchBytes)
 		if err != nil {
 			return err
 		}
@@ -99,8 +88,8 @@ func (l *Load) readBack(ctx context.Context, partition int32, closed bool) error
 		switch read := l.Read.Add(int64(len(f.records))); {
 		case complete, !closed && f.next == next:
 			return nil
-		case read > readFactor*l.Sent.Load()+readSlack:
-			return errors.New("the topic holds far more records than were sent")
+		case read > workload.ReadLimit(l.Sent.Load()):
+			return workload.ErrTooManyRecords
 		case f.next > next:
 			next, idle = f.next, 0
 		case idle >= patience:
@@ -108,13 +97,13 @@ func (l *Load) readBack(ctx context.Context, partition int32, closed bool) error
 			return fmt.Errorf("no record after offset %d within %v", next, patience)
 		default:
 			idle += pollInterval
-			sleep(ctx, pollInterval)
+			delay.Sleep(ctx, pollInterval)
 		}
 	}
 }
 
-// readBackOffset shows whether the group's last offset was committed.
-func (p *producer) readBackOffset(ctx context.Context) error {
+// readOffset shows whether the group's last offset was committed. No transaction may be open.
+func (p *producer) readOffset(ctx context.Context) error {
 	_, err := p.position(ctx)
 	if errors.Is(err, kerr.UnstableOffsetCommit) {
 		p.history.Unstable(p.group, p.input)
