@@ -55,6 +55,12 @@ func (w *wire) respond(conn uint64, code int16, base int64) {
 	w.respondWith(conn, w.produced(0, code, base))
 }
 
+// exchange sends a batch, and responds to the oldest request on the connection.
+func (w *wire) exchange(conn uint64, raw []byte, code int16, base int64) {
+	w.send(conn, raw)
+	w.respond(conn, code, base)
+}
+
 func (w *wire) produced(partition int32, code int16, base int64) *kmsg.ProduceResponse {
 	a := kmsg.NewPtrProduceResponse()
 	topic := kmsg.NewProduceResponseTopic()
@@ -78,9 +84,9 @@ func (w *wire) respondWith(conn uint64, a kmsg.Response) {
 	w.tap.Response(conn, frame)
 }
 
-// logged returns the batches as a fetch would, with consecutive offsets from 0.
-func logged(t *testing.T, raws ...[]byte) []rawclient.Batch {
-	t.Helper()
+// checkLog gives the Tap a log with these batches, at consecutive offsets from 0.
+func (w *wire) checkLog(raws ...[]byte) {
+	w.t.Helper()
 	var all []byte
 	next := batch.Offset(0)
 	for _, raw := range raws {
@@ -90,9 +96,9 @@ func logged(t *testing.T, raws ...[]byte) []rawclient.Batch {
 	}
 	log, err := rawclient.ReadBatches(all)
 	if err != nil {
-		t.Fatal(err)
+		w.t.Fatal(err)
 	}
-	return log
+	w.tap.CheckLog(wireTopic.Name, 0, log)
 }
 
 func epoch1(sequence batch.Sequence) []byte {
@@ -125,34 +131,27 @@ func TestWiretapChecksProduceResponses(t *testing.T) {
 	runTapCases(t, []tapCase{
 		{"two batches, stored", func(w *wire) {
 			w.send(1, records(0, "a"))
-			w.send(1, records(1, "a"))
-			w.respond(1, 0, 0)
+			w.exchange(1, records(1, "a"), 0, 0)
 			w.respond(1, 0, 10)
-			w.tap.CheckLog("t", 0, logged(w.t, records(0, "a"), records(1, "a")))
+			w.checkLog(records(0, "a"), records(1, "a"))
 		}, ""},
 		{"retry gets the original offset", func(w *wire) {
-			w.send(1, records(0, "a"))
-			w.respond(1, 0, 5)
-			w.send(2, records(0, "a"))
-			w.respond(2, 0, 5)
+			w.exchange(1, records(0, "a"), 0, 5)
+			w.exchange(2, records(0, "a"), 0, 5)
 		}, ""},
 		{"retry gets a different offset", func(w *wire) {
-			w.send(1, records(0, "a"))
-			w.respond(1, 0, 5)
-			w.send(2, records(0, "a"))
-			w.respond(2, 0, 15)
+			w.exchange(1, records(0, "a"), 0, 5)
+			w.exchange(2, records(0, "a"), 0, 15)
 		}, "batch stored at 5, but its retry got 15"},
 		{"retry with different content", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.send(2, records(0, "b"))
 		}, "resent with different content"},
 		{"retriable error", func(w *wire) {
-			w.send(1, records(0, "a"))
-			w.respond(1, codeTimedOut, -1)
+			w.exchange(1, records(0, "a"), codeTimedOut, -1)
 		}, ""},
 		{"out of order, previous batch never arrived", func(w *wire) {
-			w.send(1, records(1, "a"))
-			w.respond(1, codeOutOfOrder, -1)
+			w.exchange(1, records(1, "a"), codeOutOfOrder, -1)
 		}, ""},
 		{"out of order, previous batch acknowledged later on another connection", func(w *wire) {
 			w.send(1, records(0, "a"))
@@ -161,30 +160,23 @@ func TestWiretapChecksProduceResponses(t *testing.T) {
 			w.respond(2, codeOutOfOrder, -1)
 		}, ""},
 		{"out of order, previous batch stored", func(w *wire) {
-			w.send(1, records(0, "a"))
-			w.respond(1, 0, 0)
-			w.send(2, records(1, "a"))
-			w.respond(2, codeOutOfOrder, -1)
+			w.exchange(1, records(0, "a"), 0, 0)
+			w.exchange(2, records(1, "a"), codeOutOfOrder, -1)
 		}, "rejected with code 45"},
 		{"out of order, previous batch sent earlier on the same connection", func(w *wire) {
 			w.send(1, records(0, "a"))
-			w.send(1, records(1, "a"))
-			w.respond(1, 0, 0)
+			w.exchange(1, records(1, "a"), 0, 0)
 			w.respond(1, codeOutOfOrder, -1)
 		}, "rejected with code 45"},
 		{"out of order, the first batch", func(w *wire) {
-			w.send(1, records(0, "a"))
-			w.respond(1, codeOutOfOrder, -1)
+			w.exchange(1, records(0, "a"), codeOutOfOrder, -1)
 		}, "rejected with code 45"},
 		{"out of order, the batch itself is stored", func(w *wire) {
-			w.send(1, records(1, "a"))
-			w.respond(1, 0, 10)
-			w.send(1, records(1, "a"))
-			w.respond(1, codeOutOfOrder, -1)
+			w.exchange(1, records(1, "a"), 0, 10)
+			w.exchange(1, records(1, "a"), codeOutOfOrder, -1)
 		}, "rejected with code 45 after 1 acknowledgments"},
 		{"fenced", func(w *wire) {
-			w.send(1, records(1, "a"))
-			w.respond(1, 47, -1)
+			w.exchange(1, records(1, "a"), 47, -1)
 		}, "rejected with code 47"},
 	})
 }
@@ -228,58 +220,56 @@ func TestWiretapChecksFrames(t *testing.T) {
 func TestWiretapChecksLog(t *testing.T) {
 	runTapCases(t, []tapCase{
 		{"lost", func(w *wire) {
-			w.send(1, records(0, "a"))
-			w.respond(1, 0, 0)
-			w.tap.CheckLog("t", 0, nil)
+			w.exchange(1, records(0, "a"), 0, 0)
+			w.checkLog()
 		}, "acknowledged at offset 0 but not in the log"},
 		{"unacknowledged and not stored", func(w *wire) {
 			w.send(1, records(0, "a"))
-			w.tap.CheckLog("t", 0, nil)
+			w.checkLog()
 		}, ""},
 		{"stored twice", func(w *wire) {
 			w.send(1, records(0, "a"))
-			w.tap.CheckLog("t", 0, logged(w.t, records(0, "a"), records(0, "a")))
+			w.checkLog(records(0, "a"), records(0, "a"))
 		}, "offset 10: stored twice"},
 		{"at another offset", func(w *wire) {
-			w.send(1, records(0, "a"))
-			w.respond(1, 0, 10)
-			w.tap.CheckLog("t", 0, logged(w.t, records(0, "a")))
+			w.exchange(1, records(0, "a"), 0, 10)
+			w.checkLog(records(0, "a"))
 		}, "offset 0: acknowledged at 10"},
 		{"different content stored", func(w *wire) {
 			w.send(1, records(0, "a"))
-			w.tap.CheckLog("t", 0, logged(w.t, records(0, "b")))
+			w.checkLog(records(0, "b"))
 		}, "content differs from the request"},
 		{"batch that was never sent", func(w *wire) {
-			w.tap.CheckLog("t", 0, logged(w.t, records(0, "a")))
+			w.checkLog(records(0, "a"))
 		}, "never sent"},
 		{"a gap", func(w *wire) {
 			for n := range 3 {
 				w.send(1, records(n, "a"))
 			}
-			w.tap.CheckLog("t", 0, logged(w.t, records(0, "a"), records(2, "a")))
+			w.checkLog(records(0, "a"), records(2, "a"))
 		}, "want sequence 10"},
 		{"first batch missing", func(w *wire) {
 			w.send(1, records(1, "a"))
-			w.tap.CheckLog("t", 0, logged(w.t, records(1, "a")))
+			w.checkLog(records(1, "a"))
 		}, "invalid start of an epoch"},
 		{"a new epoch", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.send(1, epoch1(0))
-			w.tap.CheckLog("t", 0, logged(w.t, records(0, "a"), epoch1(0)))
+			w.checkLog(records(0, "a"), epoch1(0))
 		}, ""},
 		{"a new epoch not from 0", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.send(1, epoch1(10))
-			w.tap.CheckLog("t", 0, logged(w.t, records(0, "a"), epoch1(10)))
+			w.checkLog(records(0, "a"), epoch1(10))
 		}, "invalid start of an epoch"},
 		{"epoch goes back", func(w *wire) {
 			w.send(1, records(0, "a"))
 			w.send(1, epoch1(0))
-			w.tap.CheckLog("t", 0, logged(w.t, epoch1(0), records(0, "a")))
+			w.checkLog(epoch1(0), records(0, "a"))
 		}, "invalid start of an epoch"},
 		{"response after the check", func(w *wire) {
 			w.send(1, records(0, "a"))
-			w.tap.CheckLog("t", 0, logged(w.t, records(0, "a")))
+			w.checkLog(records(0, "a"))
 			w.respond(1, 0, 99)
 		}, ""},
 	})
@@ -288,8 +278,7 @@ func TestWiretapChecksLog(t *testing.T) {
 func TestWiretapCountsTraffic(t *testing.T) {
 	w := newWire(t, 9)
 	w.send(1, records(0, "a"))
-	w.send(1, records(1, "a"))
-	w.respond(1, 0, 0)
+	w.exchange(1, records(1, "a"), 0, 0)
 	w.send(2, records(0, "a"))
 	w.send(2, records(1, "a"))
 	w.send(3, records(3, "a"))
@@ -308,8 +297,7 @@ func TestOnlyAnotherOffsetContradicts(t *testing.T) {
 		code int16
 		base int64
 	}{{0, 5}, {0, -1}, {codeDuplicate, -1}, {0, 15}} {
-		w.send(1, records(1, "a"))
-		w.respond(1, response.code, response.base)
+		w.exchange(1, records(1, "a"), response.code, response.base)
 	}
 	want := Traffic{Batches: 1, Resent: 3, ResentStored: 3, Deduplicated: 2, Contradicted: 1, WithoutOffset: 1}
 	if got := w.tap.Traffic("client"); got != want {
@@ -328,15 +316,13 @@ func TestOnlyAnotherOffsetContradicts(t *testing.T) {
 func TestDuplicateSequenceAcknowledgesOnlyRetries(t *testing.T) {
 	w := newWire(t, 9)
 	for _, code := range []int16{codeTimedOut, codeDuplicate} {
-		w.send(1, records(0, "a"))
-		w.respond(1, code, -1)
+		w.exchange(1, records(0, "a"), code, -1)
 	}
 	if problems, _ := w.tap.Problems(); len(problems) > 0 || w.tap.Traffic("client").Deduplicated != 1 {
 		t.Errorf("problems = %q, traffic = %+v; want none and one deduplicated retry", problems, w.tap.Traffic("client"))
 	}
-	w.send(1, records(1, "b"))
-	w.respond(1, codeDuplicate, -1)
-	w.tap.CheckLog("t", 0, nil)
+	w.exchange(1, records(1, "b"), codeDuplicate, -1)
+	w.checkLog()
 	problems, _ := w.tap.Problems()
 	if len(problems) != 2 || !strings.Contains(problems[0], "code 46") || !strings.Contains(problems[1], "not in the log") {
 		t.Errorf("problems = %q, want the first attempt and the missing batch", problems)
