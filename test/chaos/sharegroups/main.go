@@ -20,7 +20,7 @@ func main() {
 		Args:  []string{"--share-groups", "--partitions", "3", "--rate", "200"},
 		Began: "running a share group",
 		Ended: "waiting for the group to finish",
-		Round: []verifychaos.Fault{
+		Round: []*verifychaos.Fault{
 			verifychaos.Kill(1), verifychaos.Kill(3), verifychaos.CutPower(1), verifychaos.CutPower(2), verifychaos.CutPower(3),
 			verifychaos.Pause(), verifychaos.Isolate(), verifychaos.Restart(),
 		},

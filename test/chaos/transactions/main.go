@@ -20,7 +20,7 @@ func main() {
 		Args:    []string{"--transactions"},
 		Began:   "running transactions",
 		Ended:   "reading the topic back",
-		Round: []verifychaos.Fault{
+		Round: []*verifychaos.Fault{
 			verifychaos.Kill(1), verifychaos.Pause(), verifychaos.Restart(), verifychaos.Kill(2), verifychaos.Kill(3),
 		},
 	})

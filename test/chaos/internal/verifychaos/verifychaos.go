@@ -9,23 +9,23 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"os"
 	"os/exec"
 	"strings"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 const (
 	nodes = 3
-	// waitTimeout limits each wait for the brokers, and each of verify.
-	waitTimeout = time.Minute
+	// A fault and the calm after it each last up to these, except in the first round.
+	maxFault, maxCalm = 4 * time.Second, 3 * time.Second
+	// firstRoundDivisor shortens the first round, so that a short run has several kinds of fault.
+	firstRoundDivisor = 4
 )
 
 // Test describes a chaos test.
@@ -37,110 +37,63 @@ type Test struct {
 	Args    []string // of verify
 	// Began and Ended are parts of the lines that verify logs at the start and the end of its load.
 	Began, Ended string
-	Round        []Fault
+	Round        []*Fault // injected in random order, again and again
 }
 
 // Main runs a test with the program's arguments, and exits.
-func Main(t Test) { runner.Main(t.Name, t.parseFlags, t.run) }
+func Main(t Test) { chaos.Main(t.Name, parseFlags, t.run) }
 
-// config holds the flags.
-type config struct {
-	duration time.Duration
-	seed     uint64
-	binary   string
+func parseFlags(r *chaos.Run, args []string) (duration time.Duration, err error) {
+	flags := r.Flags()
+	flags.DurationVar(&duration, "duration", 30*time.Minute, "duration of the load, at least 10s")
+	if err = runner.Parse(flags, args); err == nil && duration < 10*time.Second {
+		err = errors.New("--duration must be at least 10s")
+	}
+	return duration, err
 }
 
-func (t Test) parseFlags(args []string) (config, error) {
-	var cfg config
-	flags := flag.NewFlagSet(t.Name, flag.ContinueOnError)
-	flags.DurationVar(&cfg.duration, "duration", 30*time.Minute, "duration of the load, at least 10s")
-	flags.Uint64Var(&cfg.seed, "seed", uint64(rand.Uint32()), "random seed of the faults")
-	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build one); power cuts need a faultbroker")
-	if err := runner.Parse(flags, args); err != nil {
-		return cfg, err
-	}
-	if cfg.duration < 10*time.Second {
-		return cfg, errors.New("--duration must be at least 10s")
-	}
-	return cfg, nil
-}
-
-func (t Test) run(ctx context.Context, cfg config, out io.Writer) error {
-	brokerproc.ClearEnv()
-	dir, err := os.MkdirTemp("", "oncemq-"+t.Name+"-")
-	if err != nil {
-		return fmt.Errorf("create working directory: %w", err)
-	}
-	fmt.Fprintf(out, "seed %d, duration %v\n", cfg.seed, cfg.duration)
-	if err := t.runIn(ctx, cfg, dir, out); err != nil {
-		return fmt.Errorf("FAILED, seed %d: %w\ndata and logs are kept in %s", cfg.seed, err, dir)
-	}
-	return os.RemoveAll(dir)
-}
-
-// startBrokers builds the binary unless it is given, and starts a cluster that allows the faults.
-func (t Test) startBrokers(ctx context.Context, binary, dir string) (*brokerproc.Cluster, error) {
-	cfg := brokerproc.ClusterConfig{Binary: binary, Dir: dir, Nodes: nodes, Set: t.Set}
+// startBrokers starts a cluster that allows the faults, and prepares it.
+func (t Test) startBrokers(ctx context.Context, r *chaos.Run) (*brokerproc.Cluster, error) {
+	cfg := brokerproc.ClusterConfig{Nodes: nodes, Set: t.Set}
 	for _, f := range t.Round {
 		cfg.Links = cfg.Links || f.links
 		cfg.DiskFaults = cfg.DiskFaults || f.disks
 	}
-	build := brokerproc.Build
 	if cfg.DiskFaults {
-		build = brokerproc.BuildWithDiskFaults
-		cfg.Wrapper = func(node int) []string { return withBootID(dir, node) }
+		cfg.Wrapper = func(node int) []string { return withBootID(r, node) }
 	}
-
-	var err error
-	if binary == "" {
-		if cfg.Binary, err = build(ctx, dir); err != nil {
-			return nil, err
-		}
-	}
-	brokers, err := brokerproc.NewCluster(cfg)
+	brokers, err := r.NewCluster(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
 
-	for node := range nodes {
-		if cfg.DiskFaults {
-			err = errors.Join(newBootID(dir, node), brokers.Disks[node].AllowPowerCuts())
-		}
-		if err == nil {
-			err = brokers.Start(node)
-		}
-		if err != nil {
-			return nil, errors.Join(err, brokers.Close())
+	for node, disk := range brokers.Disks {
+		if err := errors.Join(chaos.WriteBootID(bootIDFile(r, node)), disk.AllowPowerCuts()); err != nil {
+			return nil, err
 		}
 	}
-	return brokers, nil
+	if err := chaos.All(chaos.OnceMQ{Cluster: brokers}).Restart(ctx); err != nil {
+		return nil, err
+	}
+	if err := r.AwaitReady(ctx, brokers); err != nil || t.Prepare == nil {
+		return brokers, err
+	}
+	return brokers, r.InTime(ctx, func(ctx context.Context) error { return t.Prepare(ctx, brokers.Addrs()...) })
 }
 
-func (t Test) runIn(ctx context.Context, cfg config, dir string, out io.Writer) (err error) {
-	brokers, err := t.startBrokers(ctx, cfg.binary, dir)
+func (t Test) run(ctx context.Context, r *chaos.Run, duration time.Duration) error {
+	brokers, err := t.startBrokers(ctx, r)
 	if err != nil {
 		return err
-	}
-	defer func() { err = errors.Join(err, brokers.Close()) }()
-	f := &faults{brokers: brokers, round: t.Round, rng: rand.New(rand.NewPCG(cfg.seed, 0)), out: out}
-	if err := f.awaitReady(ctx); err != nil {
-		return err
-	}
-	if t.Prepare != nil {
-		preparing, cancel := context.WithTimeout(ctx, waitTimeout)
-		defer cancel()
-		if err := t.Prepare(preparing, brokers.Addrs()...); err != nil {
-			return err
-		}
 	}
 
 	// The topic is kept as evidence. The end of ctx kills the command.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	verify := exec.CommandContext(ctx, brokers.Config(0).Binary, "verify", "--chaos", "--keep-topic", "-b", strings.Join(brokers.Addrs(), ","),
-		"--duration", cfg.duration.String(), "--timeout", waitTimeout.String(), "--seed", fmt.Sprint(cfg.seed))
+	verify := exec.CommandContext(ctx, r.Binary, "verify", "--chaos", "--keep-topic", "-b", strings.Join(brokers.Addrs(), ","),
+		"--duration", duration.String(), "--timeout", r.Timeout.String(), "--seed", fmt.Sprint(r.Seed))
 	verify.Args = append(verify.Args, t.Args...)
-	verify.Stdout = out
+	verify.Stdout = r.Out
 	progress, err := verify.StderrPipe()
 	if err == nil {
 		err = verify.Start()
@@ -148,10 +101,11 @@ func (t Test) runIn(ctx context.Context, cfg config, dir string, out io.Writer) 
 	if err != nil {
 		return fmt.Errorf("start verify: %w", err)
 	}
-	began, loading, relayed := t.follow(ctx, progress, out)
+
+	began, loading, relayed := t.follow(ctx, progress, r.Out)
 	select {
 	case <-began:
-		err = f.inject(ctx, loading)
+		err = t.inject(ctx, loading, r, brokers)
 	case <-loading.Done():
 		err = errors.New("verify has ended before its load")
 	}
@@ -162,7 +116,46 @@ func (t Test) runIn(ctx context.Context, cfg config, dir string, out io.Writer) 
 	if failure := verify.Wait(); failure != nil {
 		err = errors.Join(err, fmt.Errorf("verify: %w", failure))
 	}
-	return errors.Join(err, f.checkRunning())
+	return err
+}
+
+// inject injects one fault at a time until loading ends, and leaves all nodes running.
+func (t Test) inject(ctx, loading context.Context, r *chaos.Run, brokers *brokerproc.Cluster) error {
+	rng := r.Rand(0)
+	schedule := chaos.NewSchedule(rng, t.Round...)
+	count := 0
+	wait := func(ctx context.Context, limit time.Duration) error {
+		if count < len(t.Round) {
+			limit /= firstRoundDivisor
+		}
+		return r.WaitUnless(ctx, chaos.UpTo(rng, limit), loading.Done())
+	}
+
+	for ; ; count++ {
+		if err := wait(ctx, maxCalm); err != nil {
+			return err
+		}
+		if loading.Err() != nil {
+			break
+		}
+
+		next := schedule.Next()
+		hit := chaos.Some(chaos.OnceMQ{Cluster: brokers}, rng.Perm(nodes)[:next.nodes]...)
+		r.Logf("%s %v", next.name, hit)
+		err := next.on(r, brokers, hit).Inject(ctx, func(ctx context.Context) error { return wait(ctx, maxFault) })
+		if err == nil {
+			err = r.AwaitReady(ctx, brokers)
+		}
+		if err != nil {
+			return fmt.Errorf("%s %v: %w", next.name, hit, err)
+		}
+	}
+
+	r.Logf("%d faults of nodes", count)
+	if count == 0 {
+		return errors.New("no node had a fault during the load")
+	}
+	return nil
 }
 
 // follow copies the progress of verify to out. began is closed when the load begins, loading ends
