@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 )
 
 // avroWriter converts one JSON value to Avro.
@@ -333,10 +332,6 @@ func (w *avroWriter) missing(out []byte, t *avroType, defaultText string) ([]byt
 			return result, nil
 		}
 		return nil, w.errorf("it is missing, and has no default")
-	}
-
-	if strings.ContainsRune(defaultText, utf8.RuneError) { // from a file in another encoding
-		return nil, w.errorf("it is missing, and its default in the schema is not UTF-8")
 	}
 
 	w.stepsLeft -= len(defaultText) / 16

@@ -38,7 +38,7 @@ var (
 
 // File is a local schema, which decodes or encodes all keys or all values. It is immutable.
 type File struct {
-	// Warnings name the parts of the schema that are ignored or may be misread.
+	// Warnings name the parts of the schema that are ignored.
 	Warnings []string
 
 	*schema

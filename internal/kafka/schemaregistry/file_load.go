@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/textfile"
@@ -72,18 +71,18 @@ func (l *fileLoader) read(path string) (string, error) {
 	}
 	defer f.Close()
 
-	text, err := io.ReadAll(io.LimitReader(textfile.NewReader(f), int64(l.limits.schemaBytes-l.textBytes)+1))
+	data, err := io.ReadAll(io.LimitReader(f, int64(l.limits.schemaBytes-l.textBytes)+1))
 	if err != nil {
 		return "", err
 	}
-	l.textBytes += len(text)
+	l.textBytes += len(data)
 	if l.textBytes > l.limits.schemaBytes {
 		return "", fmt.Errorf("the schema is %w", l.limits.schemaTooLarge())
 	}
 
-	// Such bytes are mostly in comments, where they do no harm.
-	if !utf8.Valid(text) {
-		l.warnings = append(l.warnings, fmt.Sprintf("%q is not UTF-8, so its names and defaults may be read wrongly", filepath.Base(path)))
+	text, err := textfile.Decode(data)
+	if err != nil {
+		return "", err
 	}
 	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text)), nil
 }

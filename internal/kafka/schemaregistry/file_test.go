@@ -38,12 +38,11 @@ func (f files) decoder(t *testing.T, cfg FileConfig) *Decoder {
 
 func TestFileEncodesWithAndWithoutAPrefix(t *testing.T) {
 	all := files{
-		"r.avsc":      record("R", `"long"`),
-		"bytes.avsc":  decimal(2),
-		"types.avsc":  "[" + record("n.A", `"int"`) + "," + record("n.B", `"A"`) + "]",
-		"latin1.avsc": avroRecord(`{"name":"a","type":"string","default":"Z` + "\xfc" + `rich"}`),
-		"one.proto":   proto3("int32 a = 1;"),
-		"two.proto":   `syntax = "proto3"; package shop; import "one.proto"; message A { int32 a = 1; } message B { int32 b = 1; }`,
+		"r.avsc":     record("R", `"long"`),
+		"bytes.avsc": decimal(2),
+		"types.avsc": "[" + record("n.A", `"int"`) + "," + record("n.B", `"A"`) + "]",
+		"one.proto":  proto3("int32 a = 1;"),
+		"two.proto":  `syntax = "proto3"; package shop; import "one.proto"; message A { int32 a = 1; } message B { int32 b = 1; }`,
 	}
 	nine, seven := new(int32(9)), varint(1, 7)
 	for _, c := range []struct {
@@ -57,7 +56,6 @@ func TestFileEncodesWithAndWithoutAPrefix(t *testing.T) {
 		{path: "bytes.avsc", text: "0.07", want: longs(1) + "\x07"},
 		{path: "bytes.avsc", id: nine, text: "0.07", want: framed(9, "\x07")},
 		{path: "types.avsc", message: "n.B", text: `{"a":{"a":7}}`, want: longs(7)},
-		{path: "latin1.avsc", text: `{}`, want: "error: not UTF-8"},
 		{path: "one.proto", text: `{"a":7}`, want: seven},
 		{path: "one.proto", text: `{"a":0}`, want: ""},
 		{path: "one.proto", id: nine, text: `{"a":7}`, want: framed(9, first+seven)},
@@ -193,9 +191,9 @@ func TestFileEncodings(t *testing.T) {
 	}
 }
 
-func TestFileWarnsOfWhatItMayMisread(t *testing.T) {
+func TestFileWarnsOfIgnoredLogicalTypes(t *testing.T) {
 	quoted := `{"type":"bytes","logicalType":"decimal","precision":"9","scale":"2"}`
-	for text, want := range map[string]int{record("R", decimal(2)): 0, "// K\xf6ln\n" + record("R"): 1, record("R", quoted, `["null",`+quoted+`]`): 1} {
+	for text, want := range map[string]int{record("R", decimal(2)): 0, record("R", quoted, `["null",`+quoted+`]`): 1} {
 		if file, err := (files{"s.avsc": text}).load(FileConfig{Path: "s.avsc"}); err != nil || len(file.Warnings) != want {
 			t.Errorf("%s: got %+v, %v; want %d warnings", text, file, err, want)
 		}
@@ -215,6 +213,7 @@ func TestInvalidFiles(t *testing.T) {
 		{FileConfig{}, proto3("X x = 1;"), "s.proto:1:30: field M.x: unknown type X"},
 		{FileConfig{}, proto3("") + strings.Repeat(" ", schemaBytesMax), "above the limit"},
 		{FileConfig{}, "\xff\xfem\x00e", "line 1: invalid UTF-16"},
+		{FileConfig{}, "\n// K\xf6ln\n" + two, "line 2: invalid UTF-8"},
 		{FileConfig{Prefix: PrefixNone}, two, "several messages"},
 		{FileConfig{Message: "C"}, two, "which has M, B"},
 		{FileConfig{Message: "E"}, two, "which has M, B"},
