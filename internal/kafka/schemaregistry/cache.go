@@ -1,13 +1,12 @@
 package schemaregistry
 
 import (
+	"container/list"
 	"context"
 	"errors"
 	"fmt"
 	"sync"
 	"time"
-
-	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
 const (
@@ -33,16 +32,10 @@ var (
 
 // entry is the result of a schema's last lookup.
 type entry struct {
+	key     schemaKey
 	schema  *schema
 	err     error
 	expires time.Time
-}
-
-func (e entry) memoryBytes() int {
-	if e.schema == nil {
-		return 0
-	}
-	return e.schema.memoryBytes
 }
 
 // lookup is a lookup in flight.
@@ -86,8 +79,10 @@ type cache struct {
 	stop     context.CancelFunc
 	loading  sync.WaitGroup
 
+	// The cache is limited by the schemas' bytes, and the usual LRU libraries count only entries.
 	mu          sync.Mutex
-	entries     *simplelru.LRU[schemaKey, entry]
+	entries     map[schemaKey]*list.Element
+	byUse       list.List // of *entry, the most recently used first
 	memoryBytes int
 	lookups     map[schemaKey]*lookup
 
@@ -101,9 +96,7 @@ type cache struct {
 }
 
 func newCache(load func(context.Context, schemaKey) (*schema, error), bytesMax int, now func() time.Time) *cache {
-	c := &cache{load: load, bytesMax: bytesMax, now: now, lookups: make(map[schemaKey]*lookup)}
-	onRemoval := func(_ schemaKey, e entry) { c.memoryBytes -= e.memoryBytes() }
-	c.entries, _ = simplelru.NewLRU(cacheEntriesMax, onRemoval) // fails only for a size below 1
+	c := &cache{load: load, bytesMax: bytesMax, now: now, entries: make(map[schemaKey]*list.Element), lookups: make(map[schemaKey]*lookup)}
 	c.running, c.stop = context.WithCancel(context.Background())
 	return c
 }
@@ -134,12 +127,15 @@ func (c *cache) find(key schemaKey, likely bool) (*schema, *lookup, error) {
 	now := c.now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch e, found := c.entries.Get(key); {
-	case found && now.Before(e.expires):
-		return e.schema, nil, e.err
-	case e.schema != nil:
-		_, _ = c.start(key, likely, now) // if refused, a later call refreshes the schema
-		return e.schema, nil, nil
+	if element := c.entries[key]; element != nil {
+		c.byUse.MoveToFront(element)
+		switch e := element.Value.(*entry); {
+		case now.Before(e.expires):
+			return e.schema, nil, e.err
+		case e.schema != nil:
+			_, _ = c.start(key, likely, now) // if refused, a later call refreshes the schema
+			return e.schema, nil, nil
+		}
 	}
 	l, err := c.start(key, likely, now)
 	return nil, l, err
@@ -197,21 +193,32 @@ func (c *cache) finish(key schemaKey, s *schema, err error, budget *failureBudge
 		return
 	}
 	c.outage = nil
-	e := entry{schema: s, expires: now.Add(refreshInterval)}
+	e := &entry{key: key, schema: s, expires: now.Add(refreshInterval)}
 	if err != nil {
 		budget.charge(now, now.Sub(started))
 		e.err, e.expires = fmt.Errorf("schema %v: %w", key, err), now.Add(retryInterval)
 	}
-	_, rejected := errors.AsType[rejection](err)
-	if old, _ := c.entries.Peek(key); old.schema != nil && (rejected || errors.Is(err, ErrUnavailable)) {
-		e.schema, e.err = old.schema, nil
+	if element := c.entries[key]; element != nil {
+		_, rejected := errors.AsType[rejection](err)
+		if old := c.remove(element); old.schema != nil && (rejected || errors.Is(err, ErrUnavailable)) {
+			e.schema, e.err = old.schema, nil
+		}
 	}
-
-	c.entries.Remove(key) // Add would not report the entry that it replaces
-	c.entries.Add(key, e)
-	c.memoryBytes += e.memoryBytes()
-	for c.memoryBytes > c.bytesMax {
-		c.entries.RemoveOldest()
+	c.entries[key] = c.byUse.PushFront(e)
+	if e.schema != nil {
+		c.memoryBytes += e.schema.memoryBytes
+	}
+	for len(c.entries) > cacheEntriesMax || c.memoryBytes > c.bytesMax {
+		c.remove(c.byUse.Back())
 	}
 	l.release(e.schema, e.err)
+}
+
+func (c *cache) remove(element *list.Element) *entry {
+	e := c.byUse.Remove(element).(*entry)
+	delete(c.entries, e.key)
+	if e.schema != nil {
+		c.memoryBytes -= e.schema.memoryBytes
+	}
+	return e
 }

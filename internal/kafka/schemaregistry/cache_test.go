@@ -201,8 +201,8 @@ func TestCacheEvictsTheLeastRecentlyUsed(t *testing.T) {
 			c.get(t.Context(), schemaKey{id: 1 + id}, true)
 			c.get(t.Context(), schemaKey{id: 1}, true)
 		}
-		if c.close(); c.entries.Len() != want || loads != want+10 {
-			t.Errorf("schemas of %d bytes: %d entries after %d loads, want %d after %d", memoryBytes, c.entries.Len(), loads, want, want+10)
+		if c.close(); len(c.entries) != want || loads != want+10 {
+			t.Errorf("schemas of %d bytes: %d entries after %d loads, want %d after %d", memoryBytes, len(c.entries), loads, want, want+10)
 		}
 	}
 }
