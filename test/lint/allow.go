@@ -4,6 +4,7 @@ const inBubble = "runs only inside synctest.Test, in virtual time"
 
 var exceptions = []exception{
 	{"invariants", "internal/base/delay", "it has no state"},
+	{"invariants", "internal/base/fields", "it only reads from a slice"},
 	{"invariants", "internal/base/invariant", "it has no state"},
 	{"invariants", "internal/base/raftid", "it has no state"},
 
