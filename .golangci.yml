@@ -54,7 +54,7 @@ linters:
         # Pure core, thin shell.
         randomness:
           files:
-            - "**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,offline,backup,mirror,outbox,checklist,server,httpserver}/**"
+            - "**/internal/{base,kafka,adminclient,recordclient,security,httplimit,storage,replication,cluster,consumergroup,offline,backup,mirror,outbox,checklist,server,httpserver}/**"
             - "**/internal/cli/**"
             - "!**/internal/cli/{cmdutil/env,access/secret,access/user_password,backupcmd/restore,toolscmd/verify}.go"
             - "!$test"
@@ -130,6 +130,6 @@ linters:
       - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|tools/(verify|bench|localcluster)|broker))/|^internal/cli/cmdutil/env\.go'
         linters: [forbidigo]
         text: comes in through the constructor
-      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/(clientsecurity|keylookup|schemaregistry)|testutil|tools|broker|cli|server|httpserver|adminclient|mirror|outbox|checklist/collect|security/(audit|oauth)|coordination|consumergroup/coordinator|transaction/txncalls|cluster/(admin|admission|backupsource|bootstrap|cleaning|deadletter|keycalls|leadercall|leadership|metaclient|moves|node|peers|producerids|reclaim|repair|transport)))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/(clientsecurity|keylookup|schemaregistry)|testutil|tools|broker|cli|server|httpserver|httplimit|adminclient|mirror|outbox|checklist/collect|security/(audit|oauth)|coordination|consumergroup/coordinator|transaction/txncalls|cluster/(admin|admission|backupsource|bootstrap|cleaning|deadletter|keycalls|leadercall|leadership|metaclient|moves|node|peers|producerids|reclaim|repair|transport)))/'
         linters: [forbidigo]
         text: the core has no timers

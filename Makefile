@@ -9,7 +9,7 @@ MODULES := . test/conformance/go
 
 # The packages whose goroutines share state. soak-race covers all packages.
 CONCURRENT := ./producer $(addprefix ./internal/,base/loglimit base/memlimit base/workqueue \
-	checklist/collect cluster/... consumergroup/coordinator consumergroup/sharecalls coordination httpserver/... mirror \
+	checklist/collect cluster/... consumergroup/coordinator consumergroup/sharecalls coordination httplimit httpserver/... mirror \
 	replication/partition replication/raftgroup security/audit security/oauth server/... \
 	storage/raftlog tools/localcluster transaction/txncalls transaction/txncoord)
 

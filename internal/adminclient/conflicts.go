@@ -40,11 +40,11 @@ func (c *Client) ConflictsOrYield(ctx context.Context, a adminapi.ConflictsArgum
 		}
 		switch rejected, ok := errors.AsType[RejectedError](err); {
 		case ok:
-			if err = (codedError{err.Error(), kerr.ErrorForCode(rejected.code)}); errors.Is(err, kerr.UnknownTopicOrPartition) {
+			if err = (CodedError{err.Error(), kerr.ErrorForCode(rejected.code)}); errors.Is(err, kerr.UnknownTopicOrPartition) {
 				unknownTopic, err = err, nil
 			}
 		case page.Redirect != 0, err != nil && ctx.Err() == nil && (redirected || IsUnreachable(err)):
-			err = codedError{"cannot reach the node with the topic's conflicts", kerr.NotLeaderForPartition}
+			err = CodedError{"cannot reach the node with the topic's conflicts", kerr.NotLeaderForPartition}
 		}
 		if yield() {
 			endRetries()

@@ -70,21 +70,24 @@ func BrokerError(err error, text string) error {
 		return fmt.Errorf("%w (%s)", ErrTimedOut, text)
 	}
 	if clientsecurity.Denied(err) || errors.Is(err, kerr.SecurityDisabled) {
-		return codedError{text, err}
+		return CodedError{text, err}
 	}
 	return errors.New(text)
 }
 
-// codedError is a broker's message that keeps its error code, for example so that a command can name
+// CodedError is a specific message that keeps its error code, for example so that a command can name
 // the missing ACL.
-type codedError struct {
+type CodedError struct {
 	text string
 	code error
 }
 
-func (e codedError) Error() string { return e.text }
+// WithMessage returns a CodedError that wraps code.
+func WithMessage(code error, text string) error { return CodedError{text, code} }
 
-func (e codedError) Unwrap() error { return e.code }
+func (e CodedError) Error() string { return e.text }
+
+func (e CodedError) Unwrap() error { return e.code }
 
 // IsUnreachable reports whether err means that a broker did not respond.
 func IsUnreachable(err error) bool {

@@ -15,7 +15,7 @@ import (
 )
 
 // ErrCommitToMirror explains kerr.PolicyViolation for OffsetCommit, whose response has no message.
-var ErrCommitToMirror error = codedError{
+var ErrCommitToMirror error = CodedError{
 	"the topic is a mirror, or was handed over to another cluster, and so accepts no offsets: see `oncemq topic describe`", kerr.PolicyViolation,
 }
 

@@ -39,7 +39,7 @@ func ResponseError(code int16, message *string) error {
 	if err == nil || message == nil || *message == "" {
 		return err
 	}
-	return codedError{*message, err}
+	return CodedError{*message, err}
 }
 
 // describeShareType updates got for those of names that are share groups.
@@ -259,7 +259,7 @@ func (c *Client) putStartOffsets(ctx context.Context, group string, list []Reset
 }
 
 // ErrNoShareGroups explains LacksAPI for a request of a share group.
-var ErrNoShareGroups error = codedError{
+var ErrNoShareGroups error = CodedError{
 	"the cluster does not support share groups: on OnceMQ, upgrade all nodes and run `oncemq cluster finalize`", kerr.UnsupportedVersion,
 }
 

@@ -84,7 +84,7 @@ func abort(ctx context.Context, limits Timeouts, t Transaction, describe func(co
 				return none, err
 			}
 		}
-		return none, codedError{Simplify(err).Error(), kerr.CoordinatorLoadInProgress} // retriable
+		return none, CodedError{Simplify(err).Error(), kerr.CoordinatorLoadInProgress} // retriable
 	})
 	return sent, err
 }

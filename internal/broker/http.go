@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/httplimit"
 	"github.com/oncemq/oncemq/internal/httpserver"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/server/sasl"
@@ -56,7 +57,7 @@ func (b *Broker) serveHTTP(ctx context.Context) (err error) {
 	}
 	b.httpSockets, b.httpAddr = l, l.Addr().String()
 	// The division of the open file limit leaves half as many files as Kafka connections get.
-	b.http = httpserver.Serve(l, handler, httpserver.Options{
+	b.http = httplimit.Serve(l, handler, httplimit.Options{
 		TLS: secure, Connections: cfg.Files.Connections / 8 * 3, Log: cfg.Logger, Now: time.Now, Panics: cfg.Panics,
 	})
 	return nil

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/sharedlimit"
+	"github.com/oncemq/oncemq/internal/httplimit"
 	"github.com/oncemq/oncemq/internal/httpserver/api"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -50,7 +51,7 @@ func (c *Console) Mount(others http.Handler, now func() time.Time) http.Handler 
 		}
 		node := c.node.Load()
 		caller, no := c.Access.admit(r, node)
-		if no == nil && !holdConnection(r.Context(), api.OwnerOf(caller)) {
+		if no == nil && !httplimit.Hold(r.Context(), api.OwnerOf(caller).String()) {
 			no = &refusal{http.StatusServiceUnavailable, "TOO_MANY_REQUESTS", sharedlimit.HTTPRequests.Message()}
 		}
 		if no != nil {

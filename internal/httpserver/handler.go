@@ -7,7 +7,7 @@
 //  2. The number of connections, the time per request and the memory per request are limited.
 //  3. A request reaches the console or the API only with the session that Access has given it.
 //
-// A request passes through limitListener.Accept, TLS and Console.Mount, which keeps those for the
+// A request passes through package httplimit, TLS and Console.Mount, which keeps those for the
 // console and the API. The others go through Login.Protect or Anonymous.Protect to Handler, which
 // calls into the node.
 package httpserver

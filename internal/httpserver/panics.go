@@ -1,41 +1,13 @@
 package httpserver
 
 import (
-	"net/http"
-
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/panics"
 )
 
-// Both net/http and the Prometheus registry recover every panic, even a failed invariant. This file
-// puts a guard between them and the broker's code.
-
-// guardHandler closes the connection of a request that panics. It sends no status, because a part of
-// the response may have been sent, and because clients repeat a write after status 500.
-func guardHandler(guard *panics.Guard, next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		finished := false
-		serve := func() {
-			defer recoverAbort()
-			next.ServeHTTP(w, r)
-			finished = true
-		}
-
-		_ = guard.Run(panics.HTTP, serve, "remote", r.RemoteAddr, "path", loglimit.Text(r.URL.Path))
-		if !finished {
-			panic(http.ErrAbortHandler)
-		}
-	})
-}
-
-// recoverAbort recovers only the panic with which a handler cuts its response off on purpose.
-func recoverAbort() {
-	if value := recover(); value != nil && value != http.ErrAbortHandler {
-		panic(value)
-	}
-}
+// The Prometheus registry recovers every panic, even a failed invariant. This file puts a guard
+// between it and the broker's code.
 
 // guardedCollector fails the scrape in which its collector panics.
 type guardedCollector struct {

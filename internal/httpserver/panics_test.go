@@ -17,6 +17,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/panics"
+	"github.com/oncemq/oncemq/internal/httplimit"
 	"github.com/oncemq/oncemq/internal/testutil/crashtest"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
@@ -36,7 +37,7 @@ func serveWithFault(t *testing.T, place string, fault func()) (scrape func() str
 	}
 
 	ca, log := testcert.NewCA(), slog.New(slog.DiscardHandler)
-	options := Options{Log: log, Now: time.Now, Panics: panics.NewGuard(log, time.Now)}
+	options := httplimit.Options{Log: log, Now: time.Now, Panics: panics.NewGuard(log, time.Now)}
 	options.TLS = &tls.Config{SessionTicketsDisabled: true, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		pass("handshake")
 		return new(ca.Server().Certificate()), nil
@@ -49,7 +50,7 @@ func serveWithFault(t *testing.T, place string, fault func()) (scrape func() str
 	}))
 
 	l := memnet.NewListener()
-	server := Serve(l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := httplimit.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		metrics.handler().ServeHTTP(w, r)
 		_ = http.NewResponseController(w).Flush()
 		pass("handler")

@@ -16,9 +16,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/adminclient/queue"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/mirror"
+	"github.com/oncemq/oncemq/internal/recordclient/queue"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 )
 

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/mirror/mirrorrules"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // This file reads the records that a check compares. The partitions of a checker share their
@@ -89,9 +90,9 @@ func (c logComparison) compareEarlierRecord(onSource *mirrorrules.Tail) {
 }
 
 func (c logComparison) readMirror(r reader, next func()) {
-	from := read{at: c.at, id: c.mirror.ID, epoch: c.mirrorLeader.epoch, bytesMax: scanBytes}
+	from := read{At: c.at, TopicID: c.mirror.ID, Epoch: c.mirrorLeader.epoch, BytesMax: scanBytes}
 	c.scans.mirror = append(c.scans.mirror, &scan{reader: r, read: from, done: func(err error) {
-		if is[mirrorrules.BadBatchError](err) {
+		if is[recordclient.BadBatchError](err) {
 			err = fmt.Errorf("read the mirror: %w", err)
 		}
 		c.proceed(err, next)
@@ -99,7 +100,7 @@ func (c logComparison) readMirror(r reader, next func()) {
 }
 
 func (c logComparison) readSource(r reader, bytesMax int, next func()) {
-	from := read{at: c.at, id: c.mirror.Source.Topic, epoch: c.sourceLeader.epoch, bytesMax: bytesMax}
+	from := read{At: c.at, TopicID: c.mirror.Source.Topic, Epoch: c.sourceLeader.epoch, BytesMax: bytesMax}
 	c.scans.source = append(c.scans.source, &scan{reader: r, read: from, done: func(err error) { c.proceed(err, next) }})
 }
 
@@ -129,7 +130,7 @@ const scanBytes = 1 << 20
 type reader interface {
 	Next() batch.Offset
 	Done() bool
-	Add(mirrorrules.Response) error
+	Add(recordclient.Response) error
 }
 
 // scan reads a partition until its reader is done.
@@ -142,20 +143,20 @@ type scan struct {
 // next returns the read with which the scan continues.
 func (s *scan) next() read {
 	r := s.read
-	r.offset = s.reader.Next()
+	r.Offset = s.reader.Next()
 	return r
 }
 
 // add takes the result of that read.
 func (s *scan) add(r *read) (progressed bool) {
-	s.read.err = r.err
-	if r.err == nil {
-		s.read.err = s.reader.Add(r.response)
+	s.read.Err = r.Err
+	if r.Err == nil {
+		s.read.Err = s.reader.Add(r.Response)
 	}
 
-	progressed = s.reader.Next() != r.offset
+	progressed = s.reader.Next() != r.Offset
 	if progressed {
-		s.read.bytesMax = max(s.read.bytesMax, scanBytes)
+		s.read.BytesMax = max(s.read.BytesMax, scanBytes)
 	}
 	return progressed
 }
@@ -165,9 +166,9 @@ func (s *scan) add(r *read) (progressed bool) {
 func (c *cluster) scan(ctx context.Context, node int32, scans []*scan) (slow []*scan) {
 	for {
 		scans = slices.DeleteFunc(scans, func(s *scan) bool {
-			finished := s.read.err != nil || s.reader.Done()
+			finished := s.read.Err != nil || s.reader.Done()
 			if finished {
-				s.done(s.read.err)
+				s.done(s.read.Err)
 			}
 			return finished
 		})
@@ -184,7 +185,7 @@ func (c *cluster) scan(ctx context.Context, node int32, scans []*scan) (slow []*
 		var left []*scan
 		progressed := false
 		for i, s := range scans {
-			if reads[i].withheld() {
+			if reads[i].Withheld() {
 				slow = append(slow, s)
 				progressed = true
 				continue
@@ -198,7 +199,7 @@ func (c *cluster) scan(ctx context.Context, node int32, scans []*scan) (slow []*
 
 		// The broker owes the first partition a batch. The others may just have had no room.
 		if first := left[0]; !progressed && !first.reader.Done() {
-			first.read.err = cmp.Or(first.read.err, c.failed("fetch from", errNoBatch))
+			first.read.Err = cmp.Or(first.read.Err, c.failed("fetch from", errNoBatch))
 		}
 
 		// A long scan must not take every response.

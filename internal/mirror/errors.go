@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/mirror/mirrorrules"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // obstacle is an error that retries are not expected to fix. It stops a partition, and fails a
@@ -20,7 +21,7 @@ func (o obstacle) Unwrap() error { return o.error }
 func obstaclef(format string, args ...any) error { return obstacle{fmt.Errorf(format, args...)} }
 
 func isObstacle(err error) bool {
-	return is[obstacle](err) || is[mirrorrules.BadBatchError](err) || is[mirrorrules.DivergedError](err)
+	return is[obstacle](err) || is[recordclient.BadBatchError](err) || is[mirrorrules.DivergedError](err)
 }
 
 // misconfigured means that a cluster is of the wrong kind, or does not accept the connection's
@@ -51,14 +52,6 @@ func (c *cluster) failed(operation string, cause error) error {
 		return misconfigured{fmt.Errorf("connect to the %s: %w", c.role, cause)}
 	}
 	return fmt.Errorf("%s the %s: %w", operation, c.role, adminclient.Simplify(cause))
-}
-
-// withMessage replaces the general description of a Kafka error with the broker's message, if any.
-func withMessage(err error, message *string) error {
-	if err == nil || message == nil {
-		return err
-	}
-	return adminclient.BrokerError(err, *message)
 }
 
 func ignore(err, expected error) error {

@@ -409,7 +409,7 @@ var badBatches = map[string]struct {
 	want  string
 }{
 	"corrupt":    {corrupt(func(b []byte) []byte { b[len(b)-1]++; return b }), "crc mismatch"},
-	"old format": {corrupt(func(b []byte) []byte { b[16] = 1; return b }), "magic is not 2"},
+	"old format": {corrupt(func(b []byte) []byte { b[16] = 1; return b }), "older than v2"},
 	"malformed records": {
 		corrupt(func(b []byte) []byte { b[61] = 0x7e; return kafkatest.Seal(b) }),
 		"the destination rejects it",

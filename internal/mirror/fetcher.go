@@ -122,7 +122,7 @@ func (r *fetcher) fetch(ctx context.Context, streams []*stream, wait time.Durati
 	bytesMax := max(fetchBytesMax/len(streams), partitionBytesMin)
 	reads := make([]read, len(streams))
 	for i, s := range streams {
-		reads[i] = read{at: s.at, id: s.sourceID, epoch: s.sourceEpoch, offset: s.converter.Next(), bytesMax: bytesMax}
+		reads[i] = read{At: s.at, TopicID: s.sourceID, Epoch: s.sourceEpoch, Offset: s.converter.Next(), BytesMax: bytesMax}
 	}
 
 	began := r.flow.cfg.Now()
@@ -137,16 +137,16 @@ func (r *fetcher) fetch(ctx context.Context, streams []*stream, wait time.Durati
 	progressed := false
 	for i, s := range streams {
 		read := &reads[i]
-		if read.err == nil {
-			mirrored[i], read.err = s.converter.Add(read.response)
+		if read.Err == nil {
+			mirrored[i], read.Err = s.converter.Add(read.Response)
 		}
 
 		// Nothing is held back from a source that fails or has no more to give.
 		held += s.converter.HeldBytes()
-		if read.err != nil || size == 0 || held > heldBytesMax {
+		if read.Err != nil || size == 0 || held > heldBytesMax {
 			mirrored[i] = append(mirrored[i], s.converter.Flush()...)
 		}
-		progressed = progressed || read.err != nil || s.converter.Next() != read.offset
+		progressed = progressed || read.Err != nil || s.converter.Next() != read.Offset
 	}
 
 	r.flow.mu.Lock()
@@ -180,15 +180,15 @@ func (r *fetcher) deliver(streams []*stream, reads []read, mirrored [][]mirrorru
 		}
 
 		read := &reads[i]
-		if read.err != nil {
+		if read.Err != nil {
 			s.verified = false
-			f.fail(s.partition, read.err)
+			f.fail(s.partition, read.Err)
 			continue
 		}
 
-		s.sourceEnd = batch.Offset(read.response.HighWatermark)
-		s.lastStable = batch.Offset(read.response.LastStableOffset)
-		if s.converter.Next() == read.offset && s.pendingBatches == 0 && read.offset >= s.lastStable {
+		s.sourceEnd = batch.Offset(read.Response.HighWatermark)
+		s.lastStable = batch.Offset(read.Response.LastStableOffset)
+		if s.converter.Next() == read.Offset && s.pendingBatches == 0 && read.Offset >= s.lastStable {
 			f.recovered(s.partition)
 		}
 	}
@@ -215,13 +215,13 @@ func (r *fetcher) reorder(streams []*stream, reads []read) {
 	for i, s := range streams {
 		read := &reads[i]
 		switch {
-		case s.ended() || s.caughtUp() || read.withheld():
-		case s.converter.Next() == read.offset:
+		case s.ended() || s.caughtUp() || read.Withheld():
+		case s.converter.Next() == read.Offset:
 			if !starved {
 				places[s] = first
 			}
 			starved = true
-		case read.response.First || len(read.response.RecordBatches) >= read.bytesMax/2:
+		case read.Response.First || len(read.Response.RecordBatches) >= read.BytesMax/2:
 			places[s] = last
 		}
 	}
@@ -244,14 +244,14 @@ func (r *fetcher) divert(ctx context.Context, streams []*stream, reads []read) {
 	for i, s := range streams {
 		// Later partitions of that topic may have had no room, but are probably as slow.
 		read := &reads[i]
-		alike := slowTopics[s.at.Topic] && read.behind() && len(read.response.RecordBatches) == 0
-		if s.ended() || !read.withheld() && !alike {
+		alike := slowTopics[s.at.Topic] && read.Behind() && len(read.Response.RecordBatches) == 0
+		if s.ended() || !read.Withheld() && !alike {
 			continue
 		}
 
 		const message = "source is slow to return records; reading them separately"
 		if r.flow.mayLog(message + s.at.Topic) {
-			r.flow.cfg.Logger.Info(message, "topic", s.at.Topic, "partition", s.at.Partition, "offset", read.offset)
+			r.flow.cfg.Logger.Info(message, "topic", s.at.Topic, "partition", s.at.Partition, "offset", read.Offset)
 		}
 		slowTopics[s.at.Topic] = true
 		r.pass(ctx, s, r.shortestSlowLane())

@@ -16,7 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/mirror/mirrorrules"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // This file has the requests to the leaders of partitions, apart from Produce.
@@ -148,7 +148,7 @@ func (c *cluster) deleteRecords(ctx context.Context, m metadata, starts map[topi
 
 	deleted := askLeaders(ctx, c, m, partitions, func(ctx context.Context, node *kgo.Broker, page []topicPartition) (results, error) {
 		req := kmsg.NewPtrDeleteRecordsRequest()
-		req.TimeoutMillis = c.brokerTimeoutMillis()
+		req.TimeoutMillis = int32(c.brokerTimeout().Milliseconds())
 		for _, at := range page {
 			p := kmsg.DeleteRecordsRequestTopicPartition{Partition: at.Partition, Offset: int64(starts[at])}
 			if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != at.Topic {
@@ -173,53 +173,25 @@ func (c *cluster) deleteRecords(ctx context.Context, m metadata, starts map[topi
 	return c.failed("delete records on", firstError(partitions, deleted))
 }
 
-// brokerTimeoutMillis leaves a broker the time to report its own timeout, which names the cause.
-func (c *cluster) brokerTimeoutMillis() int32 { return int32(c.Timeouts.Request.Milliseconds() / 2) }
+// brokerTimeout leaves a broker the time to report its own timeout, which names the cause.
+func (c *cluster) brokerTimeout() time.Duration { return c.Timeouts.Request / 2 }
 
 // read is one partition of a fetch, and its result.
-type read struct {
-	at       topicPartition
-	id       [16]byte
-	epoch    int32
-	offset   batch.Offset
-	bytesMax int
-
-	response mirrorrules.Response
-	err      error
-}
+type read = recordclient.Read
 
 // fetch completes the reads with one read_committed request. It returns the size of their batches.
 func (c *cluster) fetch(ctx context.Context, node *kgo.Broker, pace *pace, reads []read, wait time.Duration) (size int) {
-	resp, err := c.fetchWithinQuota(ctx, node, pace, reads, wait)
-	if err == nil {
-		err = kerr.ErrorForCode(resp.ErrorCode)
-	}
+	f := &recordclient.Fetch{Reads: reads, Wait: wait, Committed: true, Fenced: true}
+	_ = f.Complete(c.fetchWithinQuota(ctx, node, pace, f)) // each read has the error
 
-	// A partition that the response omits keeps this error.
-	unanswered := c.failed("fetch from", cmp.Or(err, adminclient.ErrMissingResult))
 	for i := range reads {
-		reads[i].err = unanswered
-	}
-	if err != nil {
-		return 0
-	}
-
-	names := make(map[[16]byte]string)
-	requested := make(map[topicPartition]*read, len(reads))
-	for i := range reads {
-		names[reads[i].id] = reads[i].at.Topic
-		requested[reads[i].at] = &reads[i]
-	}
-
-	for _, t := range resp.Topics {
-		name := cmp.Or(t.Topic, names[t.TopicID])
-		for i := range t.Partitions {
-			p := &t.Partitions[i]
-			if r := requested[topicPartition{Topic: name, Partition: p.Partition}]; r != nil {
-				r.response = mirrorrules.Response{FetchResponseTopicPartition: p, First: size == 0}
-				r.err = c.fetchError(r.offset, p.ErrorCode)
-			}
-			size += len(p.RecordBatches)
+		switch r := &reads[i]; {
+		case r.Err == nil:
+			size += len(r.Response.RecordBatches)
+		case errors.Is(r.Err, kerr.CorruptMessage):
+			r.Err = obstaclef("fetch offset %d from the %s: %w", r.Offset, c.role, r.Err)
+		default:
+			r.Err = c.failed("fetch from", r.Err)
 		}
 	}
 	return size
@@ -229,14 +201,14 @@ var errThrottled = errors.New("the broker throttles every fetch: raise the quota
 
 // fetchWithinQuota repeats a fetch that Kafka has throttled, whose response has no partitions.
 // Each attempt asks for less, because a large response may never fit into the quota.
-func (c *cluster) fetchWithinQuota(ctx context.Context, node *kgo.Broker, pace *pace, reads []read, wait time.Duration) (*kmsg.FetchResponse, error) {
+func (c *cluster) fetchWithinQuota(ctx context.Context, node *kgo.Broker, pace *pace, f *recordclient.Fetch) (*kmsg.FetchResponse, error) {
 	deadline := c.now().Add(c.Timeouts.Request)
-	for bytesMax := pace.limit(fetchBytesMax); ; bytesMax = max(bytesMax/2, 1) {
-		attempt, cancel := context.WithTimeout(ctx, wait+c.Timeouts.Request)
+	for f.BytesMax = pace.limit(fetchBytesMax); ; f.BytesMax = max(f.BytesMax/2, 1) {
+		attempt, cancel := context.WithTimeout(ctx, f.Wait+c.Timeouts.Request)
 		began := c.now()
-		resp, err := fetchRequest(reads, wait, bytesMax).RequestWith(attempt, node)
+		resp, err := f.Request().RequestWith(attempt, node)
 		cancel()
-		pace.observe(c.now().Sub(began)-wait, c.Timeouts.Request, err)
+		pace.observe(c.now().Sub(began)-f.Wait, c.Timeouts.Request, err)
 
 		throttled := err == nil && resp.ThrottleMillis > 0 && len(resp.Topics) == 0
 		if !throttled {
@@ -248,40 +220,6 @@ func (c *cluster) fetchWithinQuota(ctx context.Context, node *kgo.Broker, pace *
 			return nil, errThrottled
 		}
 	}
-}
-
-func (c *cluster) fetchError(offset batch.Offset, code int16) error {
-	err := kerr.ErrorForCode(code)
-	if errors.Is(err, kerr.CorruptMessage) {
-		return obstaclef("fetch offset %d from the %s: %w", offset, c.role, err)
-	}
-	return c.failed("fetch from", err)
-}
-
-// fetchRequest keeps the order of the reads, in which the broker fills the response.
-func fetchRequest(reads []read, wait time.Duration, bytesMax int) *kmsg.FetchRequest {
-	req := kmsg.NewPtrFetchRequest()
-	req.IsolationLevel = readCommitted
-	req.MaxWaitMillis = int32(wait.Milliseconds())
-	req.MinBytes = 1
-	req.MaxBytes = int32(bytesMax)
-
-	for i := range reads {
-		r := &reads[i]
-		if i == 0 || r.at.Topic != reads[i-1].at.Topic {
-			req.Topics = append(req.Topics, kmsg.FetchRequestTopic{Topic: r.at.Topic, TopicID: r.id})
-		}
-
-		p := kmsg.NewFetchRequestTopicPartition()
-		p.Partition = r.at.Partition
-		p.CurrentLeaderEpoch = r.epoch
-		p.FetchOffset = int64(r.offset)
-		p.PartitionMaxBytes = int32(r.bytesMax)
-
-		topic := &req.Topics[len(req.Topics)-1]
-		topic.Partitions = append(topic.Partitions, p)
-	}
-	return req
 }
 
 func comparePartitions(a, b topicPartition) int {

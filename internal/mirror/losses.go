@@ -205,7 +205,7 @@ func (c *cluster) recordEnds(ctx context.Context, partitions []topicPartition, i
 
 		stored := in(at).From(logs.starts[at].Value.offset).Below(logs.ends[at].Value.offset)
 		tail := mirrorrules.NewTail(stored.First, stored.Next, decompressor)
-		from := read{at: at, id: logs.metadata.topics[at.Topic].id, epoch: l.epoch, bytesMax: lastBatchBytes}
+		from := read{At: at, TopicID: logs.metadata.topics[at.Topic].id, Epoch: l.epoch, BytesMax: lastBatchBytes}
 		byLeader[l.node] = append(byLeader[l.node], &scan{reader: tail, read: from, done: func(err error) {
 			results[at] = adminclient.Result[batch.Offset]{Value: tail.Last() + 1, Err: err}
 		}})

@@ -7,10 +7,10 @@ import (
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/mirror/mirrorrules"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 const (
@@ -139,17 +139,6 @@ func (s *sender) dequeue() (batches []pendingBatch) {
 	return batches
 }
 
-// orderedProduce calls encoded once the client has given the request its place on the connection.
-type orderedProduce struct {
-	*kmsg.ProduceRequest
-	encoded func()
-}
-
-func (r orderedProduce) AppendTo(dst []byte) []byte {
-	r.encoded()
-	return r.ProduceRequest.AppendTo(dst)
-}
-
 // produce returns the outcome for each pendingBatch. It calls encoded when the next request may
 // follow.
 func (s *sender) produce(ctx context.Context, batches []pendingBatch, encoded func()) []error {
@@ -158,31 +147,14 @@ func (s *sender) produce(ctx context.Context, batches []pendingBatch, encoded fu
 	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
 	defer cancel()
 
-	req := kmsg.NewPtrProduceRequest()
-	req.Acks = -1
-	req.TimeoutMillis = c.brokerTimeoutMillis()
-	for i, p := range batches {
-		if i == 0 || p.stream.mirrorID != batches[i-1].stream.mirrorID {
-			req.Topics = append(req.Topics, kmsg.ProduceRequestTopic{TopicID: p.stream.mirrorID})
-		}
-		topic := &req.Topics[len(req.Topics)-1]
-		topic.Partitions = append(topic.Partitions, kmsg.ProduceRequestTopicPartition{Partition: p.stream.at.Partition, Records: p.Bytes})
+	request := recordclient.Produce{Timeout: c.brokerTimeout(), OnWrite: encoded}
+	for _, p := range batches {
+		request.Writes = append(request.Writes, recordclient.Write{TopicID: p.stream.mirrorID, Partition: p.stream.at.Partition, Batch: p.Bytes})
 	}
 
 	began := c.now()
-	resp, err := c.Kafka.Broker(int(s.node)).Request(ctx, orderedProduce{ProduceRequest: req, encoded: encoded})
+	rows, err := request.Send(ctx, c.Kafka.Broker(int(s.node)))
 	s.pace.observe(c.now().Sub(began), c.Timeouts.Request, err)
-
-	// A partition is listed once for each batch, so results are matched by their position.
-	var rows []kmsg.ProduceResponseTopicPartition
-	if err == nil {
-		for _, t := range resp.(*kmsg.ProduceResponse).Topics {
-			rows = append(rows, t.Partitions...)
-		}
-	}
-	if err == nil && len(rows) != len(batches) {
-		err = adminclient.ErrMissingResult
-	}
 	if err != nil {
 		return slices.Repeat([]error{c.failed("produce to", err)}, len(batches))
 	}
@@ -194,7 +166,7 @@ func (s *sender) produce(ctx context.Context, batches []pendingBatch, encoded fu
 	return errs
 }
 
-func (c *cluster) produceError(sent mirrorrules.MirroredBatch, row kmsg.ProduceResponseTopicPartition) error {
+func (c *cluster) produceError(sent mirrorrules.MirroredBatch, row recordclient.Ack) error {
 	err := kerr.ErrorForCode(row.ErrorCode)
 	switch err {
 	case nil:
@@ -202,9 +174,9 @@ func (c *cluster) produceError(sent mirrorrules.MirroredBatch, row kmsg.ProduceR
 	case kerr.OffsetOutOfRange:
 		return errOvertaken
 	case kerr.CorruptMessage, kerr.InvalidRecord, kerr.MessageTooLarge, kerr.RecordListTooLarge, kerr.InvalidTimestamp, kerr.UnsupportedCompressionType:
-		return mirrorrules.BadBatchError{Offset: sent.BaseOffset, Reason: "the destination rejects it: " + withMessage(err, row.ErrorMessage).Error()}
+		return recordclient.BadBatchError{Offset: sent.BaseOffset, Reason: "the destination rejects it: " + adminclient.CodeError(row.ErrorCode, row.ErrorMessage).Error()}
 	}
-	return c.failed("produce to", withMessage(err, row.ErrorMessage))
+	return c.failed("produce to", adminclient.CodeError(row.ErrorCode, row.ErrorMessage))
 }
 
 func (s *sender) handleResults(batches []pendingBatch, errs []error) {

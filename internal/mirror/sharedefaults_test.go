@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/adminclient/queue"
+	"github.com/oncemq/oncemq/internal/recordclient/queue"
 )
 
 func TestShareGroupGetsTheEffectiveValuesOfItsSource(t *testing.T) {

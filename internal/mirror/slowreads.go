@@ -24,15 +24,6 @@ const slowConnections = 4
 var errWithheld = errors.New("the broker returns no records, although the log continues: " +
 	"if the topic is tiered, check its remote storage, and from Kafka 3.8 on raise remote.fetch.max.wait.ms")
 
-// behind reports whether the read has succeeded, at an offset below the last stable one.
-func (r *read) behind() bool { return r.err == nil && int64(r.offset) < r.response.LastStableOffset }
-
-// withheld reports whether the broker has returned no records, although it has some and the response
-// had room for them.
-func (r *read) withheld() bool {
-	return r.behind() && r.response.First && len(r.response.RecordBatches) == 0
-}
-
 // patience is the wait of slow reads. The zero value is ready to use.
 type patience struct{ wanted time.Duration }
 
@@ -42,7 +33,7 @@ func (p *patience) wait(limit time.Duration) time.Duration {
 
 // observe takes a read and its duration. It reports whether even the longest wait was in vain.
 func (p *patience) observe(r *read, took, limit time.Duration) (exhausted bool) {
-	if !r.withheld() {
+	if !r.Withheld() {
 		p.wanted = 2 * took
 		return false
 	}
@@ -81,13 +72,13 @@ func (c *cluster) scanSlowly(ctx context.Context, address string, scans []*scan)
 
 			var p patience
 			for s := range queue {
-				s.read.err = err
-				for s.read.err == nil && !s.reader.Done() {
+				s.read.Err = err
+				for s.read.Err == nil && !s.reader.Done() {
 					c.readSlowly(ctx, client.SeedBrokers()[0], s, &p, &shared)
 				}
 
 				shared.Lock()
-				s.done(s.read.err)
+				s.done(s.read.Err)
 				shared.Unlock()
 			}
 		})
@@ -106,10 +97,10 @@ func (c *cluster) readSlowly(ctx context.Context, node *kgo.Broker, s *scan, p *
 	defer shared.Unlock()
 
 	switch progressed := s.add(&reads[0]); {
-	case progressed || s.read.err != nil || s.reader.Done():
+	case progressed || s.read.Err != nil || s.reader.Done():
 	case exhausted:
-		s.read.err = c.failed("fetch from", errWithheld)
-	case !reads[0].withheld():
-		s.read.err = c.failed("fetch from", errNoBatch)
+		s.read.Err = c.failed("fetch from", errWithheld)
+	case !reads[0].Withheld():
+		s.read.Err = c.failed("fetch from", errNoBatch)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/mirror/difference"
 )
@@ -79,16 +80,16 @@ func (c *cluster) alterSettings(ctx context.Context, t *topic) error {
 	if err != nil || len(resp.Resources) == 0 {
 		return err
 	}
-	return withMessage(kerr.ErrorForCode(resp.Resources[0].ErrorCode), resp.Resources[0].ErrorMessage)
+	return adminclient.CodeError(resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage)
 }
 
 func (c *cluster) addPartitions(ctx context.Context, t *topic) error {
 	req := kmsg.NewPtrCreatePartitionsRequest()
-	req.TimeoutMillis = c.brokerTimeoutMillis()
+	req.TimeoutMillis = int32(c.brokerTimeout().Milliseconds())
 	req.Topics = append(req.Topics, kmsg.CreatePartitionsRequestTopic{Topic: t.name, Count: t.grow})
 	resp, err := req.RequestWith(ctx, c.Kafka)
 	if err != nil || len(resp.Topics) == 0 {
 		return err
 	}
-	return withMessage(kerr.ErrorForCode(resp.Topics[0].ErrorCode), resp.Topics[0].ErrorMessage)
+	return adminclient.CodeError(resp.Topics[0].ErrorCode, resp.Topics[0].ErrorMessage)
 }

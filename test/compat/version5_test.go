@@ -13,9 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/adminclient/queue"
 	"github.com/oncemq/oncemq/internal/outbox"
 	"github.com/oncemq/oncemq/internal/outbox/store"
+	"github.com/oncemq/oncemq/internal/recordclient/queue"
 	"github.com/oncemq/oncemq/internal/testutil/pgtest"
 	"github.com/oncemq/oncemq/test/compat"
 )

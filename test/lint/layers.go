@@ -12,7 +12,9 @@ var layers = []string{
 	"sys",
 	"kafka",
 	"adminclient",
+	"recordclient",
 	"security",
+	"httplimit",
 	"storage",
 	"replication",
 	"cluster",
@@ -40,8 +42,8 @@ func layerOf(dir string) int {
 	return slices.IndexFunc(layers, func(l string) bool { return strings.HasPrefix(dir+"/", "internal/"+l+"/") })
 }
 
-// checkLayers reports internal packages that belong to no layer or import a higher one. Tests may
-// import any package.
+// checkLayers reports internal packages that belong to no layer or import a higher one, and commands
+// other than serve that import the HTTP server. Tests may import any package.
 func checkLayers(t *tree) []Finding {
 	var findings []Finding
 	for _, p := range t.packages {
@@ -57,8 +59,12 @@ func checkLayers(t *tree) []Finding {
 		for _, f := range p.files {
 			for _, spec := range f.syntax.Imports {
 				dir, inModule := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), module+"/")
-				if inModule && !f.test && layerOf(dir) > own {
+				switch {
+				case !inModule || f.test:
+				case layerOf(dir) > own:
 					findings = append(findings, t.finding(f, spec.Pos(), fmt.Sprintf("%s is above %s", dir, layers[own])))
+				case layers[own] == "cli" && p.dir != "internal/cli/serve" && strings.HasPrefix(dir, "internal/httpserver"):
+					findings = append(findings, t.finding(f, spec.Pos(), "only cli/serve may import "+dir))
 				}
 			}
 		}

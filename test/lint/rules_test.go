@@ -48,6 +48,8 @@ func TestEachRuleFindsItsViolation(t *testing.T) {
 		{"conditions", coreFile + ":5", "line of its own", files{coreFile: coreHeader + "func f() { switch f(); {} }"}},
 		{"layers", coreFile + ":5", "internal/cluster/node is above replication",
 			files{coreFile: coreHeader + `import _ "` + module + `/internal/cluster/node"`}},
+		{"layers", "internal/cli/key/a.go:2", "only cli/serve may import internal/httpserver/api",
+			files{"internal/cli/key/a.go": "package key\nimport _ \"" + module + `/internal/httpserver/api"`}},
 		{"layers", "internal/tools/new:1", "no layer", files{"internal/tools/new/a.go": "package a"}},
 		{"sleep", "internal/server/a_test.go:2", "time.Sleep",
 			files{"internal/server/a_test.go": "package server\nfunc f() { time.Sleep(1) }"}},

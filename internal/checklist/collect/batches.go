@@ -10,11 +10,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/checklist"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // This file finds producers without idempotence. Brokers count their batches only per node and since
@@ -25,7 +25,7 @@ const (
 	// sampledPartitions is the number of a topic's partitions whose newest batch is read.
 	sampledPartitions = 4
 	// These limit a fetch, except for its first batch.
-	fetchPartitions, fetchBytes, partitionBytes = 64, 1 << 20, 64 << 10
+	fetchPartitions, partitionBytes = 64, 64 << 10
 )
 
 // headers has the header of a batch of each partition, or nil if the partition has none.
@@ -96,48 +96,31 @@ func choosePartitions(t *checklist.Topic, ends logEnds) (written []adminclient.T
 func fetchNewest(ctx context.Context, leader *kgo.Broker, topics kadm.TopicDetails, pending []adminclient.TopicPartition, ends logEnds) (headers, error) {
 	got := make(headers, len(pending))
 	for len(pending) > 0 {
-		req := kmsg.NewPtrFetchRequest()
-		req.MaxBytes = fetchBytes
-		names := make(map[[16]byte]string)
-		for _, t := range adminclient.ByTopic(pending) {
-			topic := kmsg.FetchRequestTopic{Topic: t.Topic, TopicID: topics[t.Topic].ID}
-			for _, index := range t.Partitions {
-				p := kmsg.NewFetchRequestTopicPartition()
-				p.Partition = index
-				p.FetchOffset = int64(ends[adminclient.TopicPartition{Topic: t.Topic, Partition: index}].Value.End) - 1
-				p.PartitionMaxBytes = partitionBytes
-				topic.Partitions = append(topic.Partitions, p)
-			}
-			names[topic.TopicID] = t.Topic
-			req.Topics = append(req.Topics, topic)
+		fetch := recordclient.Fetch{BytesMax: recordclient.FetchBytes}
+		for _, at := range pending {
+			last := ends[at].Value.End - 1
+			fetch.Reads = append(fetch.Reads, recordclient.Read{At: at, TopicID: topics[at.Topic].ID, Offset: last, BytesMax: partitionBytes})
 		}
-
-		resp, err := req.RequestWith(ctx, leader)
-		if err != nil {
+		if err := fetch.Send(ctx, leader); err != nil {
 			return got, err
 		}
-		for _, t := range resp.Topics {
-			for _, p := range t.Partitions {
-				at := adminclient.TopicPartition{Topic: cmp.Or(t.Topic, names[t.TopicID]), Partition: p.Partition}
-				if h, ok := batch.ParseHeader(p.RecordBatches); ok {
-					got[at] = adminclient.Result[*batch.Header]{Value: &h}
-				} else if err := kerr.ErrorForCode(p.ErrorCode); errors.Is(err, kerr.OffsetOutOfRange) {
-					got[at] = adminclient.Result[*batch.Header]{} // all records are deleted
-				} else if err != nil {
-					got[at] = adminclient.Result[*batch.Header]{Err: err}
-				}
+
+		pending = nil
+		for _, r := range fetch.Reads {
+			if errors.Is(r.Err, kerr.OffsetOutOfRange) {
+				got[r.At] = adminclient.Result[*batch.Header]{} // all records are deleted
+			} else if r.Err != nil {
+				got[r.At] = adminclient.Result[*batch.Header]{Err: r.Err}
+			} else if h, ok := batch.ParseHeader(r.Response.RecordBatches); ok {
+				got[r.At] = adminclient.Result[*batch.Header]{Value: &h}
+			} else {
+				pending = append(pending, r.At)
 			}
 		}
-
-		left := slices.DeleteFunc(slices.Clone(pending), func(p adminclient.TopicPartition) bool {
-			_, settled := got[p]
-			return settled
-		})
-		if len(left) == len(pending) {
+		if len(pending) == len(fetch.Reads) {
 			// A new leader's high watermark can be behind for a moment.
-			return got, cmp.Or[error](kerr.ErrorForCode(resp.ErrorCode), kerr.OffsetNotAvailable)
+			return got, kerr.OffsetNotAvailable
 		}
-		pending = left
 	}
 	return got, nil
 }

@@ -1,7 +1,6 @@
 package consume
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -10,11 +9,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // A log ends with an offset gap if the last records of its last batch were dropped as duplicates.
@@ -28,9 +27,6 @@ import (
 //
 // Aborted batches are a gap too, if the end is a last stable offset before their marker. Such a gap
 // can have any length, so the run keeps its progress from one fetch to the next.
-
-// fetchBytes limits a fetch of several batches.
-const fetchBytes = 1 << 20
 
 // finishGaps finishes the partitions that have no record left before their end. After a failure the
 // next call tries again, and poll reports a stall.
@@ -66,7 +62,7 @@ func (c *consumer) finishGaps(stop context.Context) {
 // finishGap follows the gap at from, and finishes the partition if the gap reaches its end. It
 // returns false if the client is about to get a record.
 func (c *consumer) finishGap(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64) bool {
-	for maxBytes := int32(1); ; maxBytes = fetchBytes {
+	for maxBytes := 1; ; maxBytes = recordclient.FetchBytes {
 		records, next, header, err := c.fetchAt(ctx, l, partition, from, maxBytes, c.o.committedOnly())
 		c.noteProbe(partition, err, len(l.Topics[partition.Topic].Partitions[partition.Partition].Replicas))
 		if err != nil {
@@ -141,33 +137,29 @@ var errNoBatch = errors.New("the leader served no batch")
 
 // fetchAt fetches one batch, or as many as fit into maxBytes. It returns their records from offset
 // from, the offset after the batches and the first header.
-func (c *consumer) fetchAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64, maxBytes int32, committedOnly bool) (_ []*kgo.Record, next int64, first batch.Header, err error) {
-	wanted := kmsg.NewFetchRequestTopicPartition()
-	wanted.Partition, wanted.FetchOffset, wanted.PartitionMaxBytes = partition.Partition, from, maxBytes
-	request := kmsg.NewPtrFetchRequest()
-	request.MaxBytes, request.SessionEpoch = maxBytes, -1
+func (c *consumer) fetchAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64, maxBytes int, committedOnly bool) (_ []*kgo.Record, next int64, first batch.Header, _ error) {
+	fetch := recordclient.Fetch{
+		Reads:     []recordclient.Read{{At: partition, TopicID: l.Topics[partition.Topic].ID, Offset: batch.Offset(from), BytesMax: maxBytes}},
+		BytesMax:  maxBytes,
+		Committed: committedOnly,
+	}
+	if l.Of(partition) < 0 || fetch.Send(ctx, l.Broker(partition)) != nil {
+		return nil, 0, first, errNoBatch
+	}
+	read := fetch.Reads[0]
+	if read.Err != nil {
+		return nil, 0, first, read.Err
+	}
+
+	first, ok := batch.ParseHeader(read.Response.RecordBatches)
+
+	// franz-go decodes the records, because they can take the place of those from the consumer's client.
 	reading := kgo.ProcessFetchPartitionOpts{Topic: partition.Topic, Partition: partition.Partition, Offset: from, KeepControlRecords: true}
 	if committedOnly {
-		request.IsolationLevel = 1
 		reading.IsolationLevel = kgo.ReadCommitted()
 	}
-	request.Topics = []kmsg.FetchRequestTopic{{
-		Topic: partition.Topic, TopicID: l.Topics[partition.Topic].ID, Partitions: []kmsg.FetchRequestTopicPartition{wanted},
-	}}
-	if l.Of(partition) < 0 {
-		return nil, 0, first, errNoBatch
-	}
-	response, err := request.RequestWith(ctx, l.Broker(partition))
-	if err != nil || len(response.Topics) != 1 || len(response.Topics[0].Partitions) != 1 {
-		return nil, 0, first, errNoBatch
-	}
-	served := &response.Topics[0].Partitions[0]
-	first, ok := batch.ParseHeader(served.RecordBatches)
-	if !ok {
-		return nil, 0, first, cmp.Or(kerr.ErrorForCode(served.ErrorCode), errNoBatch)
-	}
-	fetched, next := kgo.ProcessFetchPartition(reading, served, kgo.DefaultDecompressor(), nil)
-	if fetched.Err != nil || next <= from {
+	fetched, next := kgo.ProcessFetchPartition(reading, read.Response.FetchResponseTopicPartition, kgo.DefaultDecompressor(), nil)
+	if !ok || fetched.Err != nil || next <= from {
 		return nil, 0, first, errNoBatch
 	}
 	return fetched.Records, next, first, nil
@@ -213,7 +205,7 @@ func (c *consumer) findLast(ctx context.Context, l *adminclient.Leaders, partiti
 		for at := from; at < end; {
 			var records []*kgo.Record
 			var err error
-			if records, at, _, err = c.fetchAt(ctx, l, partition, at, fetchBytes, c.o.committedOnly()); err != nil {
+			if records, at, _, err = c.fetchAt(ctx, l, partition, at, recordclient.FetchBytes, c.o.committedOnly()); err != nil {
 				return 0, false
 			}
 			for _, r := range records {

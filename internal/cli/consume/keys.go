@@ -11,9 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/adminclient/queue"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/recordclient"
+	"github.com/oncemq/oncemq/internal/recordclient/queue"
 )
 
 // environmentKeyMax limits a key that is passed as it is. Linux allows 128 KiB for one variable, and
@@ -21,7 +21,7 @@ import (
 const environmentKeyMax = 32 << 10
 
 // usualKeySource applies to a topic that does not name its records by a header or by their keys.
-var usualKeySource = wire.KeySource{By: recordio.ByHeader, Header: "idempotency-key", IgnoreCase: true}
+var usualKeySource = wire.KeySource{By: recordclient.ByHeader, Header: "idempotency-key", IgnoreCase: true}
 
 // keyFinder finds the idempotency keys of the records for --exec.
 type keyFinder struct {
@@ -36,19 +36,13 @@ func (k keyFinder) of(ctx context.Context, r *kgo.Record) ([]byte, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case source.By == recordio.ByKey:
+	case source.By == recordclient.ByKey:
 		return r.Key, nil
-	case source.By != recordio.ByHeader:
+	case source.By != recordclient.ByHeader:
 		source = usualKeySource
 	}
 
-	return recordio.KeyInHeaders(func(yield func(string, []byte) bool) {
-		for _, h := range r.Headers {
-			if !yield(h.Key, h.Value) {
-				return
-			}
-		}
-	}, source), nil
+	return recordclient.KeyInHeaders(recordclient.Headers(r.Headers), source), nil
 }
 
 // sourceOf returns the settings of the topic to which a record was produced. A retry topic has keys of

@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // A corrupt partition with one replica rejects a read_committed fetch at a batch whose transaction
@@ -79,7 +80,7 @@ func (c *consumer) fetchDecided(stop context.Context, l *adminclient.Leaders, pa
 	ctx, cancel := context.WithTimeout(stop, fetchStallTimeout)
 	defer cancel()
 
-	records, next, _, err := c.fetchAt(ctx, l, partition, at.next, fetchBytes, true)
+	records, next, _, err := c.fetchAt(ctx, l, partition, at.next, recordclient.FetchBytes, true)
 	if !errors.Is(err, kerr.KafkaStorageError) {
 		return records, next, err
 	}

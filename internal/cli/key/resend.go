@@ -5,23 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio/resend"
-	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/recordclient/resend"
 )
-
-// fetchTimeout limits the read of the record with the old idempotency key.
-const fetchTimeout = 10 * time.Second
 
 // resendOptions is the command line of `key resend`.
 type resendOptions struct {
@@ -87,7 +77,7 @@ under the old key, or if the conflict exceeds 2 MiB.
 }
 
 func (o resendOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
-	sender := resend.Sender{Client: c.Client, Visit: fetcher{c.Kafka}.visit, Yield: neverYield, Now: env.Now}
+	sender := resend.Sender{Client: c.Client, Yield: neverYield, Now: env.Now}
 	result, err := sender.Send(ctx, o.request)
 	switch {
 	case errors.Is(err, resend.ErrRejected):
@@ -119,38 +109,3 @@ func (o resendOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 
 // neverYield is for a client that nobody else waits for.
 func neverYield() bool { return false }
-
-// fetcher reads single records.
-type fetcher struct{ client *kgo.Client }
-
-// visit is resend.Sender.Visit.
-func (f fetcher) visit(ctx context.Context, t recordio.Topic, at adminapi.RecordLocation, visit func(key, value []byte)) error {
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
-	defer cancel()
-	if err := t.CheckPartition(at.Partition); err != nil {
-		return err
-	}
-
-	// A broker returns the first batch whatever its size.
-	partition := kmsg.NewFetchRequestTopicPartition()
-	partition.Partition, partition.FetchOffset, partition.PartitionMaxBytes = at.Partition, at.Offset, 1
-	req := kmsg.NewPtrFetchRequest()
-	req.Topics = []kmsg.FetchRequestTopic{{Topic: t.Name, TopicID: t.ID, Partitions: []kmsg.FetchRequestTopicPartition{partition}}}
-	resp, err := req.RequestWith(ctx, f.client.Broker(int(t.Leaders[at.Partition])))
-	if err != nil {
-		return adminclient.Simplify(err)
-	}
-	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return adminclient.ErrMissingResult
-	}
-
-	options := kgo.ProcessFetchPartitionOpts{Offset: at.Offset}
-	fetched, _ := kgo.ProcessFetchPartition(options, &resp.Topics[0].Partitions[0], kgo.DefaultDecompressor(), nil)
-	if len(fetched.Records) > 0 && fetched.Records[0].Offset == at.Offset {
-		visit(fetched.Records[0].Key, fetched.Records[0].Value)
-	}
-	if errors.Is(fetched.Err, kerr.OffsetOutOfRange) {
-		return nil
-	}
-	return fetched.Err
-}

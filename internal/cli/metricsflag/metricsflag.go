@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
 
-	"github.com/oncemq/oncemq/internal/httpserver"
+	"github.com/oncemq/oncemq/internal/httplimit"
 )
 
 // scrapesMax limits concurrent scrapes, each of which needs memory for every topic or partition.
@@ -53,6 +53,6 @@ func (a Address) Serve(ctx context.Context, collector prometheus.Collector, log 
 
 	routes := http.NewServeMux()
 	routes.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{MaxRequestsInFlight: scrapesMax}))
-	server := httpserver.Serve(listener, routes, httpserver.Options{Log: log, Now: now})
+	server := httplimit.Serve(listener, routes, httplimit.Options{Log: log, Now: now})
 	return func() { _ = server.Close() }, nil
 }

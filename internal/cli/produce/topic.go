@@ -16,11 +16,11 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/recordclient"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 )
 
@@ -165,14 +165,7 @@ func (k keySettings) choosingPartition(headers []kgo.RecordHeader) []byte {
 
 // inHeaders returns the idempotency key that the topic reads from headers.
 func (k keySettings) inHeaders(headers []kgo.RecordHeader) []byte {
-	all := func(yield func(string, []byte) bool) {
-		for _, h := range headers {
-			if !yield(h.Key, h.Value) {
-				return
-			}
-		}
-	}
-	return recordio.KeyInHeaders(all, wire.KeySource{By: recordio.ByHeader, Header: k.header, IgnoreCase: k.ignoreCase})
+	return recordclient.KeyInHeaders(recordclient.Headers(headers), wire.KeySource{By: recordclient.ByHeader, Header: k.header, IgnoreCase: k.ignoreCase})
 }
 
 // wantsKeys reports whether each line gets an idempotency key.

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // offsetCommit is what a read for a group returns, and its client posts back.
@@ -102,11 +102,11 @@ func (c *call) commit(admin *adminclient.Client, group string, q *offsetCommit) 
 		return false, err
 	}
 	if adminclient.FormatTopicID(topic.TopicID) != q.TopicID {
-		return false, fmt.Errorf("nothing was committed: %w", recordio.ErrRecreated)
+		return false, fmt.Errorf("nothing was committed: %w", recordclient.ErrRecreated)
 	}
 	for _, partition := range partitions {
 		if int(partition) >= len(topic.Partitions) {
-			return false, fmt.Errorf("topic %s, partition %d: %w", q.Topic, partition, recordio.ErrNoPartition)
+			return false, fmt.Errorf("topic %s, partition %d: %w", q.Topic, partition, recordclient.ErrNoPartition)
 		}
 	}
 	current, err := admin.StableOffsets(c.ctx, group, q.Topic, topic.TopicID, partitions)

@@ -14,9 +14,9 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/escape"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/read"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
+	"github.com/oncemq/oncemq/internal/recordclient"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
@@ -132,7 +132,7 @@ func (c *call) fetchPosition(admin *adminclient.Client, group string, q read.Que
 		}
 	}
 	if partitions == nil {
-		return fmt.Errorf("topic %s, partition %d: %w", q.Topic, q.Partition, recordio.ErrNoPartition)
+		return fmt.Errorf("topic %s, partition %d: %w", q.Topic, q.Partition, recordclient.ErrNoPartition)
 	}
 	if err := c.checkNoMembers(admin, group); err != nil {
 		return err
@@ -197,7 +197,7 @@ func consumeError(err error) error {
 	case errors.Is(err, read.ErrOutOfRange):
 		return newError(http.StatusConflict, kerr.OffsetOutOfRange.Message, "%v; reset the group, or pass auto_offset_reset=earliest", err)
 	case errors.Is(err, kerr.UnknownTopicID):
-		err = recordio.ErrRecreated
+		err = recordclient.ErrRecreated
 	}
 	return decodeError(err)
 }

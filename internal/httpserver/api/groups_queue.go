@@ -2,19 +2,15 @@ package api
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/adminclient/queue"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
+	"github.com/oncemq/oncemq/internal/recordclient/queue"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
@@ -26,19 +22,6 @@ func (c *call) queue(group string) *queue.Queue {
 	admin.Timeouts.Request = resetTimeout
 	admin.Timeouts.Retry = resetTimeout
 	return &queue.Queue{Client: admin, Group: group, Fetch: c.fetchSpan, Now: c.api.cfg.Now}
-}
-
-// fetchSpan is a queue.FetchFunc that stays within the node's memory budgets.
-func (c *call) fetchSpan(ctx context.Context, topic kadm.TopicDetail, span *queue.Span, visit queue.Visitor) error {
-	scanner := c.api.source.NewScanner(c.scanCaller(), true)
-	defer scanner.Close()
-	scanner.Metadata = &recordio.Topic{Name: topic.Topic, ID: topic.ID, Leaders: make([]int32, len(topic.Partitions))}
-	scanner.Metadata.Leaders[span.Partition] = topic.Partitions[span.Partition].Leader
-
-	sp := &scan.Span{Partition: span.Partition, Next: span.Next, Until: span.Until, Fixed: true}
-	scanner.Scan(ctx, []*scan.Span{sp}, 0, func(_ *scan.Span, e *scan.Entry) bool { return !e.Unreadable && visit(&e.Record) })
-	span.Next = sp.Next
-	return cmp.Or(sp.Err, sp.Unreadable)
 }
 
 // queueError gives the errors of package queue their status.

@@ -9,9 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
+	"github.com/oncemq/oncemq/internal/recordclient"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -50,6 +50,15 @@ func (c *call) scanCaller() *scan.Caller {
 	}
 }
 
+// fetchSpan is a recordclient.FetchFunc that stays within the node's memory budgets.
+func (c *call) fetchSpan(ctx context.Context, t *recordclient.Topic, span *recordclient.Span, visit recordclient.Visitor) {
+	scanner := c.api.source.NewScanner(c.scanCaller(), true)
+	defer scanner.Close()
+
+	scanner.Metadata = t
+	scanner.Scan(ctx, []*recordclient.Span{span}, 0, visit)
+}
+
 // nameReadRight replaces the denial of a read, which has no message in Kafka's protocol.
 func nameReadRight(topic string, err error) error {
 	if errors.Is(err, kerr.TopicAuthorizationFailed) {
@@ -66,13 +75,13 @@ func recordError(err error) error {
 		status int
 		code   string
 	}{
-		{produce.ErrOutcomeUnknown, http.StatusGatewayTimeout, codeOutcomeUnknown}, // it may wrap any other
+		{recordclient.ErrOutcomeUnknown, http.StatusGatewayTimeout, codeOutcomeUnknown}, // it may wrap any other
 		{produce.ErrNotStored, http.StatusServiceUnavailable, "NOT_STORED"},
-		{produce.ErrKeyIgnored, http.StatusUnprocessableEntity, "IDEMPOTENCY_KEY_IGNORED"},
-		{produce.ErrKeyConflict, http.StatusUnprocessableEntity, "IDEMPOTENCY_KEY_CONFLICT"},
-		{recordio.ErrNoTopic, http.StatusNotFound, kerr.UnknownTopicOrPartition.Message},
-		{recordio.ErrNoPartition, http.StatusNotFound, kerr.UnknownTopicOrPartition.Message},
-		{recordio.ErrRecreated, http.StatusConflict, kerr.UnknownTopicID.Message},
+		{recordclient.ErrKeyIgnored, http.StatusUnprocessableEntity, "IDEMPOTENCY_KEY_IGNORED"},
+		{recordclient.ErrKeyConflict, http.StatusUnprocessableEntity, "IDEMPOTENCY_KEY_CONFLICT"},
+		{recordclient.ErrNoTopic, http.StatusNotFound, kerr.UnknownTopicOrPartition.Message},
+		{recordclient.ErrNoPartition, http.StatusNotFound, kerr.UnknownTopicOrPartition.Message},
+		{recordclient.ErrRecreated, http.StatusConflict, kerr.UnknownTopicID.Message},
 		{scan.ErrNoRecord, http.StatusNotFound, "RECORD_NOT_FOUND"},
 		{scan.ErrUnreadable, http.StatusUnprocessableEntity, kerr.CorruptMessage.Message},
 		{scan.ErrUnavailable, http.StatusServiceUnavailable, kerr.LeaderNotAvailable.Message},

@@ -13,6 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
+	"github.com/oncemq/oncemq/internal/recordclient"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
@@ -143,7 +144,7 @@ func summarize(results []produce.Result) (s summary) {
 				s.firstFailure = i
 			}
 			switch {
-			case errors.Is(r.Err, produce.ErrOutcomeUnknown):
+			case errors.Is(r.Err, recordclient.ErrOutcomeUnknown):
 				s.unknown = true
 				s.unprotected = s.unprotected || !r.Deduplicated
 				s.unfinished++

@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+	"github.com/oncemq/oncemq/internal/recordclient"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
@@ -56,7 +56,7 @@ func produceRecord(c *call) (any, error) {
 		return nil, recordError(err)
 	}
 	return struct {
-		*produce.Stored
+		*recordclient.Stored
 		encoding
 		Warnings []string `json:"warnings,omitempty"`
 	}{results[0].Stored(topic), d.encoding, d.warnings}, nil

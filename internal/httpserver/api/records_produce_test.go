@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
+	"github.com/oncemq/oncemq/internal/recordclient"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/producer"
 )
@@ -25,7 +25,7 @@ const keyHeader = "Idempotency-Key"
 // outcome is the result of a produce request. Its status is 0 if there was no response.
 type outcome struct {
 	status int
-	produce.Stored
+	recordclient.Stored
 	Error struct{ Code, Message string }
 }
 
@@ -47,7 +47,7 @@ func (c *cluster) post(ctx context.Context, topic, body, key string) (o outcome)
 	return o
 }
 
-func (c *cluster) wantStored(t *testing.T, topic, body string, offset int64, duplicate bool, headers ...string) (s produce.Stored) {
+func (c *cluster) wantStored(t *testing.T, topic, body string, offset int64, duplicate bool, headers ...string) (s recordclient.Stored) {
 	t.Helper()
 	c.do(t, "POST", "/v1/topics/"+topic+"/records", body, headers...).want(t, 200, &s)
 	if s.Topic != topic || *s.Offset != offset || s.Duplicate != duplicate {

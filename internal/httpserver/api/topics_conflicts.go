@@ -11,14 +11,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio/resend"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/keylookup"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
+	"github.com/oncemq/oncemq/internal/recordclient/resend"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
@@ -125,7 +123,7 @@ func resendConflict(c *call) (any, error) {
 	if body.Key != nil {
 		request.Key = []byte(*body.Key)
 	}
-	sender := resend.Sender{Client: c.admin(), Visit: c.visitRecord, Yield: c.api.clients.turns.Contended, Now: c.api.cfg.Now}
+	sender := resend.Sender{Client: c.admin(), Fetch: c.fetchSpan, Yield: c.api.clients.turns.Contended, Now: c.api.cfg.Now}
 	result, err := sender.Send(c.ctx, request)
 	return result, conflictError(err)
 }
@@ -137,23 +135,6 @@ func (c *call) awaitConflict() (position int64, err error) {
 		return 0, badRequest("the position must be a number of at least 0")
 	}
 	return int64(n), c.await(c.api.largeBodies, bodyCopies*adminapi.ConflictPageBytesMax)
-}
-
-// visitRecord is resend.Sender.Visit.
-func (c *call) visitRecord(ctx context.Context, t recordio.Topic, at adminapi.RecordLocation, visit func(key, value []byte)) error {
-	scanner := c.api.source.NewScanner(c.scanCaller(), true)
-	defer scanner.Close()
-
-	err := scanner.Find(ctx, t.Name, at.Partition, at.Offset, func(_ *scan.Span, e *scan.Entry) bool {
-		if !e.Unreadable {
-			visit(e.Key, e.Value)
-		}
-		return false
-	})
-	if errors.Is(err, scan.ErrNoRecord) {
-		return nil
-	}
-	return err
 }
 
 // conflictError gives the errors of reading and resending a conflict their status.

@@ -14,13 +14,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/adminclient/queue"
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/mirror/access"
 	"github.com/oncemq/oncemq/internal/mirror/difference"
+	"github.com/oncemq/oncemq/internal/recordclient/queue"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // DivergedError means that the source's log is not the one that the mirror has copied.
@@ -71,8 +72,8 @@ func (c *LogComparison) Done() bool { return c.next >= c.tail.end && len(c.missi
 
 // Add takes the response to a fetch at Next. An error that is neither a DivergedError nor a
 // BadBatchError may pass.
-func (c *LogComparison) Add(r Response) error {
-	batches, err := r.batches(c.next)
+func (c *LogComparison) Add(r recordclient.Response) error {
+	batches, err := stableBatches(r, c.next)
 	for _, b := range batches {
 		c.next = max(c.next, b.BaseOffset)
 		if c.Done() {
@@ -89,27 +90,27 @@ func (c *LogComparison) Add(r Response) error {
 		return DivergedError{Offset: c.tail.last, Reason: "only the mirror has a record there"}
 	case c.Done():
 		return nil
-	case err != nil || c.next < r.lastStable():
+	case err != nil || c.next < r.LastStable():
 		return err
 	case c.next < c.tail.end:
-		return fmt.Errorf("the source's last stable offset %d is below the mirror's end at %d", r.lastStable(), c.tail.end)
+		return fmt.Errorf("the source's last stable offset %d is below the mirror's end at %d", r.LastStable(), c.tail.end)
 	}
 	return missingRecord(slices.Min(slices.Collect(maps.Values(c.missing))))
 }
 
-func (c *LogComparison) compare(b fetched) error {
-	if !b.committed() {
+func (c *LogComparison) compare(b recordclient.Batch) error {
+	if !b.Visible() {
 		// A source's fillers and gap markers stand for removed records, and have no real producer.
 		marker := b.Control() && b.ProducerID >= 0 && !b.IsGapMarker()
 		atLastRecord := b.BaseOffset <= c.tail.last && c.from == c.tail.last
-		if (b.aborted || marker) && atLastRecord {
+		if (b.Aborted || marker) && atLastRecord {
 			return DivergedError{Offset: c.tail.last, Reason: "one has a record, and the other a marker or an aborted record"}
 		}
 		return nil
 	}
 
 	var diverged error
-	err := b.eachRecord(c.tail.decompressor, func(r record.Record) {
+	err := b.EachRecord(c.tail.decompressor, func(r record.Record) {
 		if diverged == nil && r.Offset >= c.from {
 			diverged = c.compareRecord(r)
 		}

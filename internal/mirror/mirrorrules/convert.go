@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // OffsetGapMax limits an offset gap. It takes a year to use that many offsets at a million records
@@ -34,10 +35,10 @@ func (b MirroredBatch) Records() int64 {
 // An offset gap is best hidden in the batch before it, so the Converter holds back the last batch
 // with records until it has seen the next one, or has reached the last stable offset.
 type Converter struct {
-	end    batch.Offset // of the batches that were returned
-	held   fetched      // starts at end; zero if none is held
-	proven batch.Offset // the offsets from end to here have no other records than those of held
-	start  batch.Offset // the source's log start offset at the beginning
+	end    batch.Offset       // of the batches that were returned
+	held   recordclient.Batch // starts at end; zero if none is held
+	proven batch.Offset       // the offsets from end to here have no other records than those of held
+	start  batch.Offset       // the source's log start offset at the beginning
 }
 
 // NewConverter returns a Converter for a mirror that ends at end, and a source whose log starts at
@@ -50,13 +51,13 @@ func NewConverter(end, start batch.Offset) *Converter {
 func (c *Converter) Next() batch.Offset { return max(c.proven, c.start) }
 
 // HeldBytes returns the size of the batch that is held back.
-func (c *Converter) HeldBytes() int { return len(c.held.bytes) }
+func (c *Converter) HeldBytes() int { return len(c.held.Bytes) }
 
 // Add takes the response to a fetch at Next, and returns the batches that are complete. They reuse
 // the response's bytes, which the Converter does not retain. With a BadBatchError, they reach up to
 // the bad batch.
-func (c *Converter) Add(r Response) (mirrored []MirroredBatch, _ error) {
-	batches, err := r.batches(c.Next())
+func (c *Converter) Add(r recordclient.Response) (mirrored []MirroredBatch, _ error) {
+	batches, err := stableBatches(r, c.Next())
 	for _, b := range batches {
 		var failed error
 		if mirrored, failed = c.add(mirrored, b); failed != nil {
@@ -73,13 +74,13 @@ func (c *Converter) Add(r Response) (mirrored []MirroredBatch, _ error) {
 		}
 	}
 
-	if err != nil || c.Next() >= r.lastStable() {
+	if err != nil || c.Next() >= r.LastStable() {
 		return c.fill(mirrored, c.proven), err
 	}
 
 	// The held batch is from this response, whose bytes the Converter must not retain.
-	if slices.ContainsFunc(batches, fetched.committed) {
-		c.held.bytes = slices.Clone(c.held.bytes)
+	if slices.ContainsFunc(batches, recordclient.Batch.Visible) {
+		c.held.Bytes = slices.Clone(c.held.Bytes)
 	}
 	return mirrored, nil
 }
@@ -88,22 +89,22 @@ func (c *Converter) Add(r Response) (mirrored []MirroredBatch, _ error) {
 // filler.
 func (c *Converter) Flush() []MirroredBatch { return c.fill(nil, c.proven) }
 
-func (c *Converter) add(mirrored []MirroredBatch, b fetched) (_ []MirroredBatch, err error) {
+func (c *Converter) add(mirrored []MirroredBatch, b recordclient.Batch) (_ []MirroredBatch, err error) {
 	if err := c.checkOffsetGap(b.BaseOffset); err != nil {
 		return mirrored, err
 	}
 
 	next := b.NextOffset()
-	if b.committed() && b.BaseOffset < c.proven {
-		if b, err = b.cut(c.proven); err != nil {
+	if b.Visible() && b.BaseOffset < c.proven {
+		if b, err = cut(b, c.proven); err != nil {
 			return mirrored, err
 		}
 	}
 
-	if b.committed() {
+	if b.Visible() {
 		if b.Size > adminapi.MirroredBytesMax {
 			reason := fmt.Sprintf("it has %d bytes, above the limit of %d", b.Size, adminapi.MirroredBytesMax)
-			return mirrored, BadBatchError{Offset: b.BaseOffset, Reason: reason}
+			return mirrored, recordclient.BadBatchError{Offset: b.BaseOffset, Reason: reason}
 		}
 		mirrored = c.fill(mirrored, b.BaseOffset)
 		c.held = b
@@ -116,7 +117,7 @@ func (c *Converter) checkOffsetGap(next batch.Offset) error {
 	if next-c.end <= OffsetGapMax {
 		return nil
 	}
-	return BadBatchError{Offset: next, Reason: fmt.Sprintf("it is more than %d offsets after the mirror's end at %d", int64(OffsetGapMax), c.end)}
+	return recordclient.BadBatchError{Offset: next, Reason: fmt.Sprintf("it is more than %d offsets after the mirror's end at %d", int64(OffsetGapMax), c.end)}
 }
 
 // fill appends the batches that take the mirror up to the offset to. It alone decides how offset
@@ -126,7 +127,7 @@ func (c *Converter) fill(mirrored []MirroredBatch, to batch.Offset) []MirroredBa
 	for c.end < to {
 		last := min(to, c.end+batch.SpanMax) - 1
 
-		next := MirroredBatch{Bytes: c.held.bytes}
+		next := MirroredBatch{Bytes: c.held.Bytes}
 		if next.Bytes != nil {
 			next.Header = batch.MakeMirrored(next.Bytes, last)
 		} else {
@@ -135,7 +136,7 @@ func (c *Converter) fill(mirrored []MirroredBatch, to batch.Offset) []MirroredBa
 		}
 
 		mirrored = append(mirrored, next)
-		c.held = fetched{}
+		c.held = recordclient.Batch{}
 		c.end = last + 1
 	}
 	return mirrored
@@ -145,11 +146,11 @@ func (c *Converter) fill(mirrored []MirroredBatch, to batch.Offset) []MirroredBa
 //
 // A mirror can end inside a batch of its source. For example, it has copied the batch from a
 // replica that had compacted it, and the next leader has not.
-func (b fetched) cut(base batch.Offset) (fetched, error) {
-	out := slices.Clone(b.bytes[:batch.HeaderSize])
+func cut(b recordclient.Batch, base batch.Offset) (recordclient.Batch, error) {
+	out := slices.Clone(b.Bytes[:batch.HeaderSize])
 	kept := batch.Survivors{Last: b.LastOffset(), MaxTimestamp: math.MinInt64}
 
-	err := b.eachRecord(record.NewDecompressor(record.WindowMax), func(r record.Record) {
+	err := b.EachRecord(record.NewDecompressor(record.WindowMax), func(r record.Record) {
 		if r.Offset >= base {
 			out = appendWithOffsetDelta(out, r.Encoded, int64(r.Offset-base))
 			kept.Count++
@@ -157,12 +158,12 @@ func (b fetched) cut(base batch.Offset) (fetched, error) {
 		}
 	})
 	if err != nil || kept.Count == 0 {
-		return fetched{}, err
+		return recordclient.Batch{}, err
 	}
 
 	batch.SetOffsetAndTerm(out, base, 0)
 	batch.SetCodec(out, 0)
-	return fetched{Header: batch.SetSurvivors(out, kept), bytes: out}, nil
+	return recordclient.Batch{Header: batch.SetSurvivors(out, kept), Bytes: out}, nil
 }
 
 // appendWithOffsetDelta appends a valid record with another offset delta.

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/mirror/mirrorrules"
+	"github.com/oncemq/oncemq/internal/recordclient"
 	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/sourcelog"
@@ -31,8 +32,8 @@ import (
 // A mirror is written as its batches. "0-1ab" has the offsets 0 to 1 and the keys a and b, and
 // "2-3*" is a filler.
 
-func fetch(l *sourcelog.Log, offset batch.Offset, maxBytes int, first bool) mirrorrules.Response {
-	return mirrorrules.Response{FetchResponseTopicPartition: new(l.Fetch(int64(offset), maxBytes, first)), First: first}
+func fetch(l *sourcelog.Log, offset batch.Offset, maxBytes int, first bool) recordclient.Response {
+	return recordclient.Response{FetchResponseTopicPartition: new(l.Fetch(int64(offset), maxBytes, first)), First: first}
 }
 
 // The codecs are shared, because they take long to set up.
@@ -127,7 +128,7 @@ func (m *mirror) check(source *sourcelog.Log, compacted bool) (fetches int, _ er
 	tail := mirrorrules.NewTail(0, m.end, record.NewDecompressor(1<<20))
 	for ; !tail.Done(); fetches++ {
 		p := &kmsg.FetchResponseTopicPartition{RecordBatches: m.fetch(tail.Next()), LastStableOffset: int64(m.end)}
-		if err := tail.Add(mirrorrules.Response{FetchResponseTopicPartition: p, First: true}); err != nil {
+		if err := tail.Add(recordclient.Response{FetchResponseTopicPartition: p, First: true}); err != nil {
 			return fetches, err
 		}
 	}
@@ -220,7 +221,7 @@ func TestBadBatchEndsTheCopyAndNamesItsOffset(t *testing.T) {
 	}
 	for want, corrupt := range map[string]func([]byte) []byte{
 		"crc mismatch":         func(b []byte) []byte { b[len(b)-2]++; return b },
-		"magic is not 2":       set(16, 0),
+		"older than v2":        set(16, 0),
 		"batchLength is below": set(8, 0, 0, 0, 3),
 		"batch is truncated":   set(8, 1),
 		"base offset is out":   set(0, 0xff),
@@ -233,7 +234,7 @@ func TestBadBatchEndsTheCopyAndNamesItsOffset(t *testing.T) {
 		l.Batches[2].Corrupt = corrupt
 		m := &mirror{t: t}
 
-		bad, _ := errors.AsType[mirrorrules.BadBatchError](m.copyAll(l))
+		bad, _ := errors.AsType[recordclient.BadBatchError](m.copyAll(l))
 		if bad.Offset != 2 || !strings.Contains(bad.Reason, want) || m.String() != "0-1a" {
 			t.Errorf("error = %v and mirror = %s, want %q at offset 2 and all before it", bad, m, want)
 		}
@@ -248,7 +249,7 @@ func TestAbsurdGapIsNotFilled(t *testing.T) {
 		}
 
 		m := &mirror{t: t}
-		if _, bad := errors.AsType[mirrorrules.BadBatchError](m.copyAll(l)); !bad || m.end > 1 {
+		if _, bad := errors.AsType[recordclient.BadBatchError](m.copyAll(l)); !bad || m.end > 1 {
 			t.Errorf("source %q: rejected = %t, and the mirror ends at %d", source, bad, m.end)
 		}
 	}
@@ -468,13 +469,13 @@ func FuzzMalformedResponse(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, data []byte, end int64) {
 		end &= 1<<40 - 1
-		respond := func() mirrorrules.Response {
+		respond := func() recordclient.Response {
 			p := &kmsg.FetchResponseTopicPartition{RecordBatches: slices.Clone(data), LastStableOffset: 1 << 41}
 			p.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{{ProducerID: 1}}
 			if h, ok := batch.ParseHeader(data); ok && h.Size >= batch.HeaderSize && h.Size <= len(data) {
 				kafkatest.Seal(p.RecordBatches[:h.Size])
 			}
-			return mirrorrules.Response{FetchResponseTopicPartition: p, First: true}
+			return recordclient.Response{FetchResponseTopicPartition: p, First: true}
 		}
 
 		tail := mirrorrules.NewTail(0, batch.Offset(end), record.NewDecompressor(1<<20))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // Tail finds a log's last record below an offset. Fillers and compaction can leave any number of
@@ -53,8 +54,8 @@ func (t *Tail) Last() batch.Offset { return t.last }
 func (t *Tail) BatchSize() int { return t.batchSize }
 
 // Add takes the response to a fetch at Next.
-func (t *Tail) Add(r Response) error {
-	batches, err := r.batches(t.next)
+func (t *Tail) Add(r recordclient.Response) error {
+	batches, err := stableBatches(r, t.next)
 	if len(batches) == 0 {
 		return err
 	}
@@ -70,7 +71,7 @@ func (t *Tail) Add(r Response) error {
 	}
 
 	for _, b := range slices.Backward(batches) {
-		if !b.committed() || b.BaseOffset >= t.to {
+		if !b.Visible() || b.BaseOffset >= t.to {
 			continue
 		}
 		found, err := t.search(b)
@@ -89,9 +90,9 @@ func (t *Tail) Add(r Response) error {
 }
 
 // search notes the last record of a batch that lies within the log.
-func (t *Tail) search(b fetched) (found bool, _ error) {
+func (t *Tail) search(b recordclient.Batch) (found bool, _ error) {
 	var last record.Record
-	err := b.eachRecord(t.decompressor, func(r record.Record) {
+	err := b.EachRecord(t.decompressor, func(r record.Record) {
 		if r.Offset >= t.start && r.Offset < t.end {
 			last = r
 			found = true

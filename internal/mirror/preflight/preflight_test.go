@@ -41,7 +41,7 @@ func TestExamineBatches(t *testing.T) {
 		{corrupt, 1, "is corrupt"},
 		{notLZ4, 1, "compression format"},
 	} {
-		if s := examineBatches(slices.Concat(good, c.second)); s.batches != c.batches || !strings.Contains(fmt.Sprint(s.problem), c.want) {
+		if s := examineBatches(slices.Concat(good, c.second), 0); s.batches != c.batches || !strings.Contains(fmt.Sprint(s.problem), c.want) {
 			t.Errorf("%d batches and the problem %v, want %d and %q", s.batches, s.problem, c.batches, c.want)
 		}
 	}
@@ -96,6 +96,7 @@ func (s troubledSource) respond(request kmsg.Request) kmsg.Response {
 		resp.Topics = []kmsg.FetchResponseTopic{{Topic: "old", Partitions: []kmsg.FetchResponseTopicPartition{[]kmsg.FetchResponseTopicPartition{
 			{HighWatermark: 1, RecordBatches: oldMessage}, {HighWatermark: 1}, {ErrorCode: kerr.UnknownServerError.Code}, moved, outOfRange, tiered,
 		}[asked.Partition]}}}
+		resp.Topics[0].Partitions[0].Partition = asked.Partition
 	case *kmsg.ListGroupsResponse:
 		resp.Groups = []kmsg.ListGroupsResponseGroup{{Group: "queue", GroupType: "Share"}, {Group: "app", GroupType: "Streams"}, {Group: "x", GroupType: "New"}}
 	case *kmsg.DescribeACLsResponse:
@@ -190,12 +191,12 @@ func TestRunReportsProblemsOfOtherBrokers(t *testing.T) {
 		"error topics old the topic has no ID",
 		"error settings old OnceMQ rejects segment.bytes=100",
 		"error settings old message.format.version=0.10.2-IV0",
-		"error records old/0 it has records in a format older than v2",
+		"error records old/0 bad batch at offset 0: it has records in a format older than v2",
 		"unchecked records old/1 the source returned no complete batch",
 		"unchecked records old/2 UNKNOWN_SERVER_ERROR",
-		"error records old/3 it has records in a format older than v2",
+		"error records old/3 bad batch at offset 5: it has records in a format older than v2",
 		"unchecked records old/4 OFFSET_OUT_OF_RANGE",
-		"error records old/5 it has records in a format older than v2",
+		"error records old/5 bad batch at offset 0: it has records in a format older than v2",
 		"note groups queue a share group continues at its start offsets",
 		"action acls  the source sets allow.everyone.if.no.acl.found",
 		"unchecked acls  the source hides topics with prefix secret",

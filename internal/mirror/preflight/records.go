@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -17,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // sampleBytes is how much of each partition is read, unless its first batch is larger. Old formats
@@ -86,19 +86,26 @@ func (e *examination) sampleOnce(ctx context.Context, partitions []adminclient.T
 	samples := adminclient.AskLeaders(ctx, e.leaders, pages, known,
 		func(ctx context.Context, leader *kgo.Broker, page []adminclient.TopicPartition) (adminclient.Results[adminclient.TopicPartition, sample], error) {
 			at := page[0]
-			id := e.leaders.Topics[at.Topic].ID
-			fetched, err := fetch(ctx, leader, at, id, starts[at].Value, 0)
+			start := starts[at].Value
+			fetch := recordclient.Fetch{
+				Reads:    []recordclient.Read{{At: at, TopicID: e.leaders.Topics[at.Topic].ID, Offset: batch.Offset(start), BytesMax: sampleBytes}},
+				BytesMax: sampleBytes,
+			}
+			read := &fetch.Reads[0]
+			err := fetch.Send(ctx, leader)
 
 			// Before Kafka 3.8, a read from tiered storage gets only the time that the fetch waits.
-			if err == nil && len(fetched.RecordBatches) == 0 && fetched.HighWatermark > starts[at].Value {
-				fetched, err = fetch(ctx, leader, at, id, starts[at].Value, e.source.Timeouts.Request/2)
+			if read.Err == nil && len(read.Response.RecordBatches) == 0 && read.Response.HighWatermark > start {
+				fetch.Wait = e.source.Timeouts.Request / 2
+				err = fetch.Send(ctx, leader)
 			}
-			if err != nil {
-				return nil, err
+
+			var s sample
+			if read.Err == nil {
+				s = examineBatches(read.Response.RecordBatches, read.Offset)
+				s.empty = read.Response.HighWatermark <= start
 			}
-			s := examineBatches(fetched.RecordBatches)
-			s.empty = fetched.HighWatermark <= starts[at].Value
-			return adminclient.Results[adminclient.TopicPartition, sample]{at: {Value: s, Err: kerr.ErrorForCode(fetched.ErrorCode)}}, nil
+			return adminclient.Results[adminclient.TopicPartition, sample]{at: {Value: s, Err: read.Err}}, err
 		})
 
 	for at, start := range starts {
@@ -109,65 +116,31 @@ func (e *examination) sampleOnce(ctx context.Context, partitions []adminclient.T
 	return samples
 }
 
-func fetch(
-	ctx context.Context, leader *kgo.Broker, at adminclient.TopicPartition, id [16]byte, offset int64, wait time.Duration,
-) (*kmsg.FetchResponseTopicPartition, error) {
-	partition := kmsg.NewFetchRequestTopicPartition()
-	partition.Partition = at.Partition
-	partition.FetchOffset = offset
-	partition.PartitionMaxBytes = sampleBytes
-
-	req := kmsg.NewPtrFetchRequest()
-	req.MaxWaitMillis = int32(wait.Milliseconds())
-	req.MinBytes = 1
-	req.MaxBytes = sampleBytes
-	req.Topics = []kmsg.FetchRequestTopic{{Topic: at.Topic, TopicID: id, Partitions: []kmsg.FetchRequestTopicPartition{partition}}}
-
-	resp, err := req.RequestWith(ctx, leader)
-	switch {
-	case err != nil:
-		return nil, err
-	case resp.ErrorCode != 0:
-		return nil, kerr.ErrorForCode(resp.ErrorCode)
-	case len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1:
-		return nil, adminclient.ErrMissingResult
-	}
-	return &resp.Topics[0].Partitions[0], nil
-}
-
-// examineBatches checks the batches of a fetch response, whose last one may be cut off.
-func examineBatches(data []byte) (s sample) {
-	for len(data) > 0 {
-		h, fault := batch.CheckFetched(data)
-		switch fault {
-		case batch.FaultShort, batch.FaultLengthBeyondEnd:
-			return s
-		case batch.FaultMagic:
-			s.problem = errors.New("it has records in a format older than v2")
-			return s
+// examineBatches checks the batches of a fetch at an offset. Even the first one may be cut off.
+func examineBatches(data []byte, from batch.Offset) (s sample) {
+	response := recordclient.Response{FetchResponseTopicPartition: &kmsg.FetchResponseTopicPartition{RecordBatches: data}}
+	for b, err := range response.Batches(from) {
+		if err == nil {
+			err = checkBatch(b)
 		}
-
-		if err := checkBatch(h, fault, data); err != nil {
-			s.problem = fmt.Errorf("the batch at offset %d %w", h.BaseOffset, err)
-			return s
+		s.problem = err
+		if err != nil {
+			break
 		}
 		s.batches++
-		data = data[h.Size:]
 	}
 	return s
 }
 
-func checkBatch(h batch.Header, fault batch.Fault, data []byte) error {
+func checkBatch(b recordclient.Batch) error {
 	switch {
-	case fault != batch.FaultNone:
-		return fmt.Errorf("is corrupt: %v", fault)
-	case h.Size > adminapi.MirroredBytesMax:
-		return errors.New("is larger than 64 MiB")
-	case h.Count == 0: // the copier drops it
+	case b.Size > adminapi.MirroredBytesMax:
+		return fmt.Errorf("the batch at offset %d is larger than 64 MiB", b.BaseOffset)
+	case b.Count == 0: // the copier drops it
 		return nil
 	}
-	if err := record.CheckFormat(h, data[batch.HeaderSize:h.Size]); err != nil {
-		return fmt.Errorf("has a compression format that OnceMQ rejects: %w", err)
+	if err := record.CheckFormat(b.Header, b.Bytes[batch.HeaderSize:]); err != nil {
+		return fmt.Errorf("the batch at offset %d has a compression format that OnceMQ rejects: %w", b.BaseOffset, err)
 	}
 	return nil
 }

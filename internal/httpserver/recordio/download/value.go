@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 const (
@@ -101,7 +102,7 @@ func DecodeValue(ctx context.Context, source *scan.Source, caller *scan.Caller, 
 		var d *render.Decoded
 		var header schemaregistry.Data
 		var valueErr error
-		err := sc.Find(ctx, at.Topic, at.Partition, at.Offset, func(_ *scan.Span, e *scan.Entry) bool {
+		err := sc.Find(ctx, at.Topic, at.Partition, at.Offset, func(_ *recordclient.Span, e *recordclient.Entry) bool {
 			valueErr = checkValue(e)
 			if valueErr == nil {
 				value := render.Encoded(at.Topic, &e.Record).Value
@@ -142,7 +143,7 @@ func DecodeValue(ctx context.Context, source *scan.Source, caller *scan.Caller, 
 	}
 }
 
-func checkValue(e *scan.Entry) error {
+func checkValue(e *recordclient.Entry) error {
 	switch {
 	case e.Unreadable:
 		return scan.ErrUnreadable
@@ -154,7 +155,7 @@ func checkValue(e *scan.Entry) error {
 
 // write is the visitor of the record. It writes the value until its end or until the memory is
 // wanted, and may leave a write in progress.
-func (d *download) write(_ *scan.Span, e *scan.Entry) bool {
+func (d *download) write(_ *recordclient.Span, e *recordclient.Entry) bool {
 	d.err = checkValue(e)
 	switch {
 	case d.err != nil:

@@ -11,9 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/recordclient"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 )
 
@@ -63,7 +63,7 @@ var errSendAlone = errors.New("the record needs another batch")
 // errNoOriginal means that a record was acknowledged in a retried batch, whose response does not
 // describe the originals. The record's idempotency key is stored, perhaps by this very call, so the
 // same partition drops a new batch too.
-var errNoOriginal = fmt.Errorf("%w: %w to find its original", ErrOutcomeUnknown, errSendAlone)
+var errNoOriginal = fmt.Errorf("%w: %w to find its original", recordclient.ErrOutcomeUnknown, errSendAlone)
 
 // delivery sends one batch, and gives each of its records a result. It retries only while the
 // batch may be stored. After any other failure, and after errSendAlone, each record is sent again
@@ -81,11 +81,9 @@ type delivery struct {
 	uncertain bool
 }
 
-type produceResult = kmsg.ProduceResponseTopicPartition
-
 func (d *delivery) run(ctx context.Context) {
 	result, err := d.attempt(ctx)
-	for d.mustRetry(err) && recordio.Pause(ctx) {
+	for d.mustRetry(err) && recordclient.Pause(ctx) {
 		if err = d.findLeader(ctx); err == nil {
 			result, err = d.attempt(ctx)
 		}
@@ -103,13 +101,15 @@ func (d *delivery) run(ctx context.Context) {
 	case len(named) > 0 && !d.canRegroup():
 		d.fail(d.postings(), err)
 	case reason == errcode.MsgKeyConflict:
-		d.fail(named, ErrKeyConflict)
+		d.fail(named, recordclient.ErrKeyConflict)
 		d.resend(ctx, others)
 	case reason == errcode.MsgKeyDuplicate && len(others) > 0:
 		// The others go first, because they may have the originals. Without its original, a duplicate
 		// would be stored, and out of order.
 		d.resend(ctx, others)
-		failed := func(p *posting) bool { return p.result.Err != nil && !errors.Is(p.result.Err, ErrKeyConflict) }
+		failed := func(p *posting) bool {
+			return p.result.Err != nil && !errors.Is(p.result.Err, recordclient.ErrKeyConflict)
+		}
 		if slices.ContainsFunc(others, failed) {
 			d.fail(named, errSendAlone)
 		} else {
@@ -117,7 +117,7 @@ func (d *delivery) run(ctx context.Context) {
 		}
 	case len(named) > 0 && len(d.postings()) > 1 && !d.shared() && !d.uncertain:
 		d.fail(others, errSendAlone)
-		d.fail(named, recordio.Reject(kerr.ErrorForCode(result.ErrorCode), reason))
+		d.fail(named, adminclient.WithMessage(kerr.ErrorForCode(result.ErrorCode), reason))
 	case d.mustSeparate(err):
 		d.fail(d.postings(), errSendAlone)
 	default:
@@ -156,7 +156,7 @@ func (d *delivery) mustSeparate(err error) bool {
 }
 
 // split returns the records that a rejection names, the others, and the reason. result may be nil.
-func (d *delivery) split(result *produceResult) (named, others []*posting, reason string) {
+func (d *delivery) split(result *recordclient.Ack) (named, others []*posting, reason string) {
 	if result == nil {
 		return nil, nil, ""
 	}
@@ -191,7 +191,7 @@ func (d *delivery) resend(ctx context.Context, some []*posting) {
 func (d *delivery) fail(postings []*posting, err error) {
 	err = fmt.Errorf("partition %d: %w", d.to.partition.index, err)
 	if d.uncertain {
-		err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
+		err = fmt.Errorf("%w: %w", recordclient.ErrOutcomeUnknown, err)
 	}
 	for _, p := range postings {
 		p.result = Result{Err: err}
@@ -199,7 +199,7 @@ func (d *delivery) fail(postings []*posting, err error) {
 }
 
 // succeed sets the results of an acknowledged batch, whose records are all new or all duplicates.
-func (d *delivery) succeed(result *produceResult) {
+func (d *delivery) succeed(result *recordclient.Ack) {
 	postings := d.postings()
 	duplicate := wire.IsDuplicate(result)
 	originals := wire.Originals(result)
@@ -232,14 +232,14 @@ func (d *delivery) findLeader(ctx context.Context) error {
 		return err
 	}
 	if t.ID != d.to.partition.topic {
-		return recordio.ErrRecreated
+		return recordclient.ErrRecreated
 	}
 	d.to.leader = t.Leaders[d.to.partition.index]
 	return nil
 }
 
 // attempt sends the batch once. The result is nil without a response.
-func (d *delivery) attempt(ctx context.Context) (*produceResult, error) {
+func (d *delivery) attempt(ctx context.Context) (*recordclient.Ack, error) {
 	if d.to.leader < 0 {
 		return nil, adminclient.ErrNoLeader
 	}
@@ -265,20 +265,7 @@ func (d *delivery) attempt(ctx context.Context) (*produceResult, error) {
 		d.encoded = d.encode()
 	}
 
-	req := kmsg.NewPtrProduceRequest()
-	req.Acks = -1
-	req.TimeoutMillis = int32(attemptTimeout.Milliseconds())
-	req.Topics = []kmsg.ProduceRequestTopic{{
-		Topic:      d.to.topic,
-		TopicID:    d.to.partition.topic,
-		Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: d.to.partition.index, Records: d.encoded}},
-	}}
-
-	required := d.to.keys
-	required.Unmixed = d.to.keyed
-	required.Outcomes = d.to.keyed // the originals cannot say that a conflict is withheld
-	wire.RequireKeySource(req, required)
-	return d.send(ctx, leader, req)
+	return d.send(ctx, leader)
 }
 
 // encode returns the batch.
@@ -312,35 +299,28 @@ func (d *delivery) encode() []byte {
 	return b
 }
 
-// countedRequest counts how often franz-go encodes a request, which it does only to write it to an
-// open connection. That tells a leader that was not reached from one that did not respond.
-type countedRequest struct {
-	*kmsg.ProduceRequest
-	writes atomic.Int32
-}
+// send sends the batch to the leader, and updates the producer and d.uncertain.
+func (d *delivery) send(ctx context.Context, leader kmsg.Requestor) (*recordclient.Ack, error) {
+	required := d.to.keys
+	required.Unmixed = d.to.keyed
+	required.Outcomes = d.to.keyed // the originals cannot say that a conflict is withheld
 
-// AppendTo implements kmsg.Request.
-func (r *countedRequest) AppendTo(dst []byte) []byte {
-	r.writes.Add(1)
-	return r.ProduceRequest.AppendTo(dst)
-}
-
-// send sends req to the leader, and updates the producer and d.uncertain.
-func (d *delivery) send(ctx context.Context, leader kmsg.Requestor, req *kmsg.ProduceRequest) (*produceResult, error) {
-	counted := &countedRequest{ProduceRequest: req}
-	response, err := leader.Request(ctx, counted)
-	resp, _ := response.(*kmsg.ProduceResponse)
-	if err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1) {
-		err = adminclient.ErrMissingResult
+	// This tells a leader that was not reached from one that did not respond.
+	var written atomic.Bool
+	request := recordclient.Produce{
+		Writes:  []recordclient.Write{{Topic: d.to.topic, TopicID: d.to.partition.topic, Partition: d.to.partition.index, Batch: d.encoded}},
+		Keys:    &required,
+		Timeout: attemptTimeout,
+		OnWrite: func() { written.Store(true) },
 	}
+	acks, err := request.Send(ctx, leader)
 	if err != nil {
-		d.uncertain = d.uncertain || counted.writes.Load() > 0
+		d.uncertain = d.uncertain || written.Load()
 		return nil, adminclient.Simplify(err)
 	}
 
-	// franz-go encodes a request again only if a closed connection has taken none of its bytes. So a
-	// response is about the only copy that this attempt has sent.
-	result := &resp.Topics[0].Partitions[0]
+	// A response is about the only copy that this attempt has sent.
+	result := &acks[0]
 	if code := kerr.ErrorForCode(result.ErrorCode); code != nil && code != kerr.DuplicateSequenceNumber {
 		return result, d.rejected(code, result)
 	}
@@ -351,12 +331,8 @@ func (d *delivery) send(ctx context.Context, leader kmsg.Requestor, req *kmsg.Pr
 }
 
 // rejected returns the error for a response with an error code.
-func (d *delivery) rejected(code error, result *produceResult) error {
-	err := code
-	if result.ErrorMessage != nil {
-		err = recordio.Reject(code, *result.ErrorMessage)
-	}
-
+func (d *delivery) rejected(code error, result *recordclient.Ack) error {
+	err := adminclient.ResponseError(result.ErrorCode, result.ErrorMessage)
 	switch code {
 	case kerr.NotEnoughReplicas:
 		for _, p := range d.postings() {

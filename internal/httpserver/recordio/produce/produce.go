@@ -14,7 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/invariant"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/recordclient"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 )
 
@@ -28,21 +28,16 @@ const deliveryTimeout = 10 * time.Second
 // stored.
 const attemptTimeout = keyround.Timeout + 500*time.Millisecond
 
-// Errors of Produce. Only ErrOutcomeUnknown means that the record may be stored.
-var (
-	ErrOutcomeUnknown = errors.New("the record may or may not be stored")
-	// ErrNotStored is retriable.
-	ErrNotStored   = errors.New("the record was not stored")
-	ErrKeyIgnored  = errors.New("the topic would ignore the idempotency key")
-	ErrKeyConflict = errors.New("the idempotency key was used with another record key or value")
-)
+// ErrNotStored is a retriable error of Produce.
+var ErrNotStored = errors.New("the record was not stored")
 
 // Result is the outcome of producing one record.
 type Result struct {
-	// Err wraps an error of this package or of recordio, or else the *kerr.Error of a final rejection.
+	// Err wraps ErrNotStored or an error of recordclient, or else the *kerr.Error of a final rejection.
 	// If it is set, only Deduplicated has a meaning, and only with ErrOutcomeUnknown.
 	Err error
-	// Offset is negative if the partition no longer knows it. The next fields are as in Stored.
+	// Offset is negative if the partition no longer knows it. The next fields are as in
+	// recordclient.Stored.
 	Offset                               int64
 	Partition                            int32
 	Duplicate, Conflict, ConflictUnknown bool
@@ -51,8 +46,8 @@ type Result struct {
 }
 
 // Stored returns the JSON form of a result without an error.
-func (r *Result) Stored(topic string) *Stored {
-	s := &Stored{
+func (r *Result) Stored(topic string) *recordclient.Stored {
+	s := &recordclient.Stored{
 		Topic:           topic,
 		Partition:       r.Partition,
 		Duplicate:       r.Duplicate,
@@ -63,20 +58,6 @@ func (r *Result) Stored(topic string) *Stored {
 		s.Offset = new(r.Offset)
 	}
 	return s
-}
-
-// Stored says where a record is, or its original if it is a duplicate.
-type Stored struct {
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	// Offset is nil if the partition no longer knows it.
-	Offset *int64 `json:"offset"`
-	// Duplicate means that the topic had the record's idempotency key from another call.
-	Duplicate bool `json:"duplicate"`
-	// Conflict means that a duplicate is known to differ from its original in record key or value.
-	Conflict bool `json:"conflict,omitempty"`
-	// ConflictUnknown means that the partition has not said whether a duplicate is a conflict.
-	ConflictUnknown bool `json:"conflict_unknown,omitempty"`
 }
 
 // Batching says which records of a topic can share a batch.
@@ -163,7 +144,7 @@ func (p *production) findTopic(ctx context.Context, name string, deadline time.T
 		switch {
 		case err == nil || isFinal(err):
 			return err
-		case !recordio.Pause(ctx):
+		case !recordclient.Pause(ctx):
 			return fmt.Errorf("%w: %w", ErrNotStored, err)
 		}
 	}
@@ -213,13 +194,13 @@ func (p *production) plan() (placed []placement, repeats []repeat) {
 func (p *production) admit(repeats []repeat) (placed []placement) {
 	for _, r := range repeats {
 		switch err := p.results[r.first].Err; {
-		case err == nil || errors.Is(err, ErrKeyConflict):
+		case err == nil || errors.Is(err, recordclient.ErrKeyConflict):
 			placed = append(placed, r.placement)
-		case errors.Is(err, ErrNotStored) || errors.Is(err, ErrOutcomeUnknown):
+		case errors.Is(err, ErrNotStored) || errors.Is(err, recordclient.ErrOutcomeUnknown):
 			p.results[r.index].Err = fmt.Errorf("%w: the record at index %d has the same idempotency key, and has failed",
 				ErrNotStored, r.first)
 		default:
-			p.results[r.index].Err = recordio.Reject(kerr.InvalidRecord,
+			p.results[r.index].Err = adminclient.WithMessage(kerr.InvalidRecord,
 				fmt.Sprintf("the record at index %d has the same idempotency key, and was rejected", r.first))
 		}
 	}
@@ -323,16 +304,7 @@ var errProducerLost = errors.New("the producer state is lost")
 // isFinal reports whether another attempt would fail in the same way.
 func isFinal(err error) bool {
 	is := func(target error) bool { return errors.Is(err, target) }
-	final := []error{
-		ErrOutcomeUnknown, ErrKeyIgnored, ErrKeyConflict,
-		recordio.ErrNoPartition, recordio.ErrRecreated, recordio.ErrNoTopic,
-	}
-	if slices.ContainsFunc(final, is) {
-		return true
-	}
-
-	code, ok := errors.AsType[*kerr.Error](err)
-	return ok && !code.Retriable && !is(errProducerLost)
+	return is(recordclient.ErrOutcomeUnknown) || is(recordclient.ErrKeyIgnored) || is(recordclient.ErrKeyConflict) || recordclient.IsFinal(err) && !is(errProducerLost)
 }
 
 // lookupKey identifies the calls that can share a Metadata request.
@@ -347,7 +319,7 @@ type lookupResult struct {
 	err   error
 }
 
-// sharedLookUp is recordio.LookUp with one request for concurrent calls. That request is sent after
+// sharedLookUp is recordclient.LookUp with one request for concurrent calls. That request is sent after
 // they have all begun, so the result is as current as that of a call's own. It must not be modified.
 func (w *Writer) sharedLookUp(ctx context.Context, caller *Caller, name string, confirmed bool) (*topic, error) {
 	type slot = atomic.Pointer[lookupResult]
@@ -360,12 +332,12 @@ func (w *Writer) sharedLookUp(ctx context.Context, caller *Caller, name string, 
 		// No call may join once the request is in flight, or it could get an outdated result.
 		slots := seal()
 		result := &lookupResult{err: err}
-		var found recordio.Topic
+		var found recordclient.Topic
 		if err == nil {
 			defer release()
 			ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 			defer cancel()
-			found, result.err = recordio.LookUp(ctx, local, name, confirmed)
+			found, result.err = recordclient.LookUp(ctx, local, name, confirmed)
 		}
 		if result.err == nil {
 			result.topic = &topic{Topic: found, batching: w.batching(name)}

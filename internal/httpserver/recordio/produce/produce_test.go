@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // fakeNode leads all partitions of a topic.
@@ -24,7 +24,7 @@ type fakeNode struct {
 	id, partitions byte
 	by             string
 	// produce fills in the result of a batch, or returns an error to lose the response.
-	produce func(kmsg.ProduceRequestTopicPartition, *produceResult) error
+	produce func(kmsg.ProduceRequestTopicPartition, *recordclient.Ack) error
 }
 
 func (n *fakeNode) Request(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
@@ -34,11 +34,17 @@ func (n *fakeNode) Request(_ context.Context, req kmsg.Request) (kmsg.Response, 
 		resp.Topics = []kmsg.MetadataResponseTopic{{TopicID: [16]byte{n.id}, Partitions: make([]kmsg.MetadataResponseTopicPartition, n.partitions)}}
 		wire.SetKeySource(&resp.Topics[0], wire.KeySource{By: n.by})
 	case *kmsg.ProduceResponse:
-		req.AppendTo(nil) // counts as written
-		resp.Topics = []kmsg.ProduceResponseTopic{{Partitions: make([]produceResult, 1)}}
-		return resp, n.produce(req.(*countedRequest).Topics[0].Partitions[0], &resp.Topics[0].Partitions[0])
+		resp.Topics = []kmsg.ProduceResponseTopic{{Partitions: make([]recordclient.Ack, 1)}}
+		return resp, n.produce(written(req), &resp.Topics[0].Partitions[0])
 	}
 	return resp, nil
+}
+
+// written encodes a Produce request as a connection does, and returns its batch.
+func written(req kmsg.Request) kmsg.ProduceRequestTopicPartition {
+	var decoded kmsg.ProduceRequest
+	_ = decoded.ReadFrom(req.AppendTo(nil))
+	return decoded.Topics[0].Partitions[0]
 }
 
 // produceAll produces the records at once in virtual time, and returns their errors.
@@ -71,7 +77,7 @@ func TestRejectedRecordFailsNoOtherOfItsBatch(t *testing.T) {
 	for code, want := range map[*kerr.Error]error{
 		kerr.InvalidRecord: kerr.InvalidRecord, kerr.MessageTooLarge: kerr.MessageTooLarge, kerr.NotEnoughReplicas: ErrNotStored,
 	} {
-		n := fakeNode{partitions: 1, by: recordio.ByKey, produce: func(p kmsg.ProduceRequestTopicPartition, result *produceResult) error {
+		n := fakeNode{partitions: 1, by: recordclient.ByKey, produce: func(p kmsg.ProduceRequestTopicPartition, result *recordclient.Ack) error {
 			if bytes.Contains(p.Records, []byte("bad")) {
 				result.ErrorCode, result.ErrorMessage = code.Code, new("the reason")
 			}
@@ -88,9 +94,9 @@ func TestRejectedRecordFailsNoOtherOfItsBatch(t *testing.T) {
 // same partition with the same settings is certain to drop that copy.
 func TestRecordThatMayBeStoredKeepsItsRoute(t *testing.T) {
 	const duplicateTag = 20304
-	for cause, respond := range map[string]func(*produceResult){
-		"rejection":   func(r *produceResult) { r.ErrorCode = kerr.NotEnoughReplicas.Code },
-		"no original": func(r *produceResult) { r.UnknownTags.Set(duplicateTag, nil) },
+	for cause, respond := range map[string]func(*recordclient.Ack){
+		"rejection":   func(r *recordclient.Ack) { r.ErrorCode = kerr.NotEnoughReplicas.Code },
+		"no original": func(r *recordclient.Ack) { r.UnknownTags.Set(duplicateTag, nil) },
 	} {
 		for name, test := range map[string]struct {
 			change  func(*fakeNode)
@@ -98,12 +104,12 @@ func TestRecordThatMayBeStoredKeepsItsRoute(t *testing.T) {
 			want    error
 		}{
 			"more partitions":  {func(n *fakeNode) { n.partitions = 10 }, 4, nil},
-			"another dedup.by": {func(n *fakeNode) { n.by = recordio.ByNone }, 2, ErrOutcomeUnknown},
-			"recreated topic":  {func(n *fakeNode) { n.id++ }, 2, ErrOutcomeUnknown},
+			"another dedup.by": {func(n *fakeNode) { n.by = recordclient.ByNone }, 2, recordclient.ErrOutcomeUnknown},
+			"recreated topic":  {func(n *fakeNode) { n.id++ }, 2, recordclient.ErrOutcomeUnknown},
 		} {
 			var batches atomic.Int32
 			n := &fakeNode{partitions: 1, by: "content"}
-			n.produce = func(p kmsg.ProduceRequestTopicPartition, result *produceResult) error {
+			n.produce = func(p kmsg.ProduceRequestTopicPartition, result *recordclient.Ack) error {
 				if p.Partition != 0 {
 					t.Errorf("%s, %s: a copy went to partition %d", cause, name, p.Partition)
 				}

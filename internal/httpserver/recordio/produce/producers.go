@@ -11,7 +11,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -43,7 +42,7 @@ func newProducer(ctx context.Context, node kmsg.Requestor, principal string) (*p
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
 	if err == kerr.ClusterAuthorizationFailed { // WRITE on any topic would have sufficed
-		return nil, recordio.Reject(kerr.TopicAuthorizationFailed, request.MsgTopicDenied)
+		return nil, adminclient.WithMessage(kerr.TopicAuthorizationFailed, request.MsgTopicDenied)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("get a producer ID: %w", adminclient.Simplify(err))

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // Record is a record to produce.
@@ -37,36 +37,36 @@ func (r *Record) timestampAt(now int64) int64 {
 func (r *Record) checkKey(t *topic) error {
 	var reason string
 	switch by := t.Keys.By; {
-	case r.IdempotencyKey == nil, by == recordio.ByHeader, by == recordio.ByKey && bytes.Equal(r.Key, r.IdempotencyKey):
+	case r.IdempotencyKey == nil, by == recordclient.ByHeader, by == recordclient.ByKey && bytes.Equal(r.Key, r.IdempotencyKey):
 		return nil
-	case by == recordio.ByKey:
+	case by == recordclient.ByKey:
 		reason = "with dedup.by=key, the record key must equal it"
-	case by == recordio.ByNone:
+	case by == recordclient.ByNone:
 		reason = fmt.Sprintf("it has dedup.by=none; run `oncemq topic alter %s --idempotency-keys`", t.Name)
 	default:
 		reason = fmt.Sprintf("it has dedup.by=%s; run `oncemq topic alter %s --config dedup.by=none`, which forgets its keys, "+
 			"and then `oncemq topic alter %[2]s --idempotency-keys`", by, t.Name)
 	}
-	return fmt.Errorf("%w: %s", ErrKeyIgnored, reason)
+	return fmt.Errorf("%w: %s", recordclient.ErrKeyIgnored, reason)
 }
 
 // addsHeader reports whether IdempotencyKey is sent as a header. That header comes last, because
 // the last one of its name counts.
 func (r *Record) addsHeader(keys wire.KeySource) bool {
-	return r.IdempotencyKey != nil && keys.By == recordio.ByHeader
+	return r.IdempotencyKey != nil && keys.By == recordclient.ByHeader
 }
 
 // dedupKey returns what a partition with these settings recognizes the record by, or a part of that
 // for dedup.by=content. It is empty if the partition does not check the record.
 func (r *Record) dedupKey(keys wire.KeySource) []byte {
 	switch {
-	case keys.By == recordio.ByNone:
+	case keys.By == recordclient.ByNone:
 		return nil
 	case r.addsHeader(keys):
 		return r.IdempotencyKey
-	case keys.By == recordio.ByHeader:
-		return recordio.KeyInHeaders(r.allHeaders, keys)
-	case keys.By == recordio.ByKey || len(r.Key) > 0 || len(r.Value) == 0:
+	case keys.By == recordclient.ByHeader:
+		return recordclient.KeyInHeaders(recordclient.Headers(r.Headers), keys)
+	case keys.By == recordclient.ByKey || len(r.Key) > 0 || len(r.Value) == 0:
 		return r.Key
 	}
 	return r.Value
@@ -78,15 +78,6 @@ func (r *Record) partitionKey(keys wire.KeySource) []byte {
 		return r.Key
 	}
 	return r.dedupKey(keys)
-}
-
-// allHeaders is an iter.Seq2 of the names and values in Headers.
-func (r *Record) allHeaders(yield func(string, []byte) bool) {
-	for _, h := range r.Headers {
-		if !yield(h.Key, h.Value) {
-			return
-		}
-	}
 }
 
 // size returns an upper bound on the bytes of the record in a batch.

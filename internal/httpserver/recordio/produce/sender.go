@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // These limit a batch that calls share, and one with the records of a single call. A larger record
@@ -85,7 +85,7 @@ func (s *sender) step(ctx context.Context) {
 		}
 		s.alone = true
 		s.askedAgain = s.askedAgain || errors.Is(err, errNoOriginal)
-	case isFinal(err) || !recordio.Pause(ctx):
+	case isFinal(err) || !recordclient.Pause(ctx):
 		s.stop(err)
 	default:
 		s.lastErr = err
@@ -108,9 +108,9 @@ func (s *sender) refresh(ctx context.Context) error {
 	case s.movable && !uncertain: // otherwise another partition could store a duplicate
 		s.move(t)
 	case t.ID != s.known.ID:
-		return recordio.ErrRecreated
+		return recordclient.ErrRecreated
 	case uncertain && t.Keys != s.known.Keys: // the partition would not recognize a duplicate
-		return fmt.Errorf("%w: the topic's settings for idempotency keys have changed", ErrOutcomeUnknown)
+		return fmt.Errorf("%w: %w", recordclient.ErrOutcomeUnknown, recordclient.ErrKeysChanged)
 	}
 
 	if err := t.CheckPartition(s.partition); err != nil {
@@ -221,7 +221,7 @@ func (s *sender) post(ctx context.Context) (sent int, err error) {
 		for i := range sent {
 			s.pending[i].uncertain = true
 		}
-		return sent, fmt.Errorf("%w: partition %d: %w", ErrOutcomeUnknown, s.partition, adminclient.Simplify(ctx.Err()))
+		return sent, fmt.Errorf("%w: partition %d: %w", recordclient.ErrOutcomeUnknown, s.partition, adminclient.Simplify(ctx.Err()))
 	}
 	return sent, fmt.Errorf("partition %d: wait for earlier records: %w", s.partition, adminclient.Simplify(ctx.Err()))
 }
@@ -237,7 +237,7 @@ func (s *sender) takeResults(p *part) (worst error) {
 		result := p.postings[i].result
 		err := result.Err
 		if err != nil {
-			e.uncertain = e.uncertain || errors.Is(err, ErrOutcomeUnknown)
+			e.uncertain = e.uncertain || errors.Is(err, recordclient.ErrOutcomeUnknown)
 			if e.uncertain || !isOwnFault(err) {
 				rest--
 				s.pending[rest] = e
@@ -262,7 +262,7 @@ func (s *sender) deduplicated(e placement) bool {
 }
 
 // isOwnFault reports whether a record's error says nothing about the other records.
-func isOwnFault(err error) bool { return errors.Is(err, ErrKeyConflict) || isInvalid(err) }
+func isOwnFault(err error) bool { return errors.Is(err, recordclient.ErrKeyConflict) || isInvalid(err) }
 
 // isInvalid reports whether a partition has rejected a batch for the content of some records.
 func isInvalid(err error) bool {
@@ -282,18 +282,18 @@ func severity(err error) int {
 
 // stop gives all pending records an error, after the last step has failed with err.
 func (s *sender) stop(err error) {
-	if _, rejected := errors.AsType[*recordio.Rejection](err); !rejected && s.obstacle.Load() != nil {
+	if _, rejected := errors.AsType[adminclient.CodedError](err); !rejected && s.obstacle.Load() != nil {
 		err = fmt.Errorf("%w; last rejection: %s", err, *s.obstacle.Load())
 	}
 
-	unknown := fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
-	if errors.Is(err, ErrOutcomeUnknown) {
+	unknown := fmt.Errorf("%w: %w", recordclient.ErrOutcomeUnknown, err)
+	if errors.Is(err, recordclient.ErrOutcomeUnknown) {
 		unknown = err
 	}
 
 	others := err
 	switch {
-	case errors.Is(err, ErrOutcomeUnknown) || isOwnFault(err):
+	case errors.Is(err, recordclient.ErrOutcomeUnknown) || isOwnFault(err):
 		others = fmt.Errorf("%w: %w", ErrNotStored, errEarlierRecord)
 	case !isFinal(err):
 		others = fmt.Errorf("%w: %w", ErrNotStored, err)

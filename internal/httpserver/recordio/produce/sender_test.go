@@ -17,9 +17,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/recordclient"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 )
 
@@ -34,7 +34,7 @@ type fakeTopic struct {
 	fault func(partition int32) error
 
 	logs      map[int32][]kmsg.Record
-	accepted  map[string]produceResult // by batch identity
+	accepted  map[string]recordclient.Ack // by batch identity
 	producers int64
 	batches   int
 }
@@ -42,7 +42,7 @@ type fakeTopic struct {
 func newFakeTopic(leaders ...int32) *fakeTopic {
 	return &fakeTopic{
 		leaders: leaders, batching: Batching{BytesMax: 1 << 20, Unmixed: true},
-		logs: make(map[int32][]kmsg.Record), accepted: make(map[string]produceResult),
+		logs: make(map[int32][]kmsg.Record), accepted: make(map[string]recordclient.Ack),
 	}
 }
 
@@ -60,15 +60,14 @@ func (f *fakeTopic) Request(ctx context.Context, req kmsg.Request) (kmsg.Respons
 		for _, leader := range f.leaders {
 			resp.Topics[0].Partitions = append(resp.Topics[0].Partitions, kmsg.MetadataResponseTopicPartition{Leader: leader})
 		}
-		wire.SetKeySource(&resp.Topics[0], wire.KeySource{By: recordio.ByKey})
+		wire.SetKeySource(&resp.Topics[0], wire.KeySource{By: recordclient.ByKey})
 	case *kmsg.ProduceResponse:
-		req.(*countedRequest).writes.Add(1)
 		f.batches++
-		p, err := req.(*countedRequest).Topics[0].Partitions[0], ctx.Err()
+		p, err := written(req), ctx.Err()
 		if f.fault != nil {
 			err = f.fault(p.Partition)
 		}
-		resp.Topics = []kmsg.ProduceResponseTopic{{Partitions: make([]produceResult, 1)}}
+		resp.Topics = []kmsg.ProduceResponseTopic{{Partitions: make([]recordclient.Ack, 1)}}
 		if code, ok := errors.AsType[*kerr.Error](err); ok {
 			resp.Topics[0].Partitions[0].ErrorCode = code.Code
 			break
@@ -80,7 +79,7 @@ func (f *fakeTopic) Request(ctx context.Context, req kmsg.Request) (kmsg.Respons
 }
 
 // decide follows the rules of a partition for an unmixed batch, but names no originals.
-func (f *fakeTopic) decide(partition int32, encoded []byte) (result produceResult) {
+func (f *fakeTopic) decide(partition int32, encoded []byte) (result recordclient.Ack) {
 	var b kmsg.RecordBatch
 	_ = b.ReadFrom(encoded)
 	id := fmt.Sprint(partition, b.ProducerID, b.ProducerEpoch, b.FirstSequence)
@@ -94,7 +93,7 @@ func (f *fakeTopic) decide(partition int32, encoded []byte) (result produceResul
 		_ = r.ReadFrom(rest)
 		rest = rest[len(r.AppendTo(nil)):]
 		if string(r.Value) == "invalid" {
-			return produceResult{ErrorCode: kerr.InvalidRecord.Code}
+			return recordclient.Ack{ErrorCode: kerr.InvalidRecord.Code}
 		}
 		at := slices.IndexFunc(log, func(old kmsg.Record) bool { return r.Key != nil && slices.Equal(old.Key, r.Key) })
 		if at < 0 {
@@ -110,9 +109,9 @@ func (f *fakeTopic) decide(partition int32, encoded []byte) (result produceResul
 	case len(duplicates) == 0:
 		result.BaseOffset, f.logs[partition] = int64(len(f.logs[partition])), log
 	case len(duplicates) < int(b.NumRecords):
-		return produceResult{ErrorCode: kerr.InvalidRecord.Code, ErrorRecords: duplicates}
+		return recordclient.Ack{ErrorCode: kerr.InvalidRecord.Code, ErrorRecords: duplicates}
 	case len(conflicts) > 0:
-		return produceResult{ErrorCode: kerr.InvalidRecord.Code, ErrorRecords: conflicts}
+		return recordclient.Ack{ErrorCode: kerr.InvalidRecord.Code, ErrorRecords: conflicts}
 	default:
 		const duplicateTag = 20304
 		result.UnknownTags.Set(duplicateTag, nil)
@@ -205,7 +204,7 @@ func (f *fakeTopic) check(records []Record, results []Result, seen map[error]int
 	for i, r := range records {
 		result, p := results[i], *r.Partition
 		var kind error
-		for _, other := range []error{kerr.InvalidRecord, ErrKeyConflict, ErrNotStored, ErrOutcomeUnknown} {
+		for _, other := range []error{kerr.InvalidRecord, recordclient.ErrKeyConflict, ErrNotStored, recordclient.ErrOutcomeUnknown} {
 			if errors.Is(result.Err, other) {
 				kind = other
 			}
@@ -228,10 +227,10 @@ func (f *fakeTopic) check(records []Record, results []Result, seen map[error]int
 				return fmt.Errorf("record %d is stored instead of the first with its key", i)
 			}
 		case len(at) == 0:
-			stopped[p] = stopped[p] || (kind == ErrNotStored || kind == ErrOutcomeUnknown) && string(r.Value) != "invalid"
+			stopped[p] = stopped[p] || (kind == ErrNotStored || kind == recordclient.ErrOutcomeUnknown) && string(r.Value) != "invalid"
 		case stopped[p] || at[0] < latest[p]:
 			return fmt.Errorf("record %d is stored out of order, at offset %d", i, at[0])
-		case kind != nil && kind != ErrOutcomeUnknown, kind == nil && !result.Duplicate && result.Offset != int64(at[0]):
+		case kind != nil && kind != recordclient.ErrOutcomeUnknown, kind == nil && !result.Duplicate && result.Offset != int64(at[0]):
 			return fmt.Errorf("record %d has the result %+v, but is at offset %d", i, result, at[0])
 		default:
 			latest[p] = at[0]
@@ -256,7 +255,7 @@ func TestUnknownOutcomeStopsItsPartition(t *testing.T) {
 	f.batching.BytesMax = batch.HeaderSize + 70 // two records
 	f.fault = func(int32) error { return map[bool]error{true: io.EOF}[f.batches > 1] }
 	for i, r := range f.produce(t, time.Minute, numbered(6, 1))[0] {
-		if want := []error{nil, ErrOutcomeUnknown, ErrNotStored}[i/2]; !errors.Is(r.Err, want) || i > 3 && errors.Is(r.Err, ErrOutcomeUnknown) {
+		if want := []error{nil, recordclient.ErrOutcomeUnknown, ErrNotStored}[i/2]; !errors.Is(r.Err, want) || i > 3 && errors.Is(r.Err, recordclient.ErrOutcomeUnknown) {
 			t.Errorf("record %d: error %v, want %v", i, r.Err, want)
 		}
 	}
@@ -271,7 +270,7 @@ func TestRecordWithoutAKeyIsNotRegroupedAfterALostResponse(t *testing.T) {
 	f, known := newFakeTopic(1), Record{Key: []byte("a")}
 	f.logs[0] = []kmsg.Record{{Key: known.Key}}
 	f.fault = func(int32) error { return map[int]error{1: io.EOF}[f.batches] }
-	if r := f.produce(t, time.Minute, []Record{known, {}})[0][1]; !errors.Is(r.Err, ErrOutcomeUnknown) || f.batches != 2 {
+	if r := f.produce(t, time.Minute, []Record{known, {}})[0][1]; !errors.Is(r.Err, recordclient.ErrOutcomeUnknown) || f.batches != 2 {
 		t.Errorf("result %+v after %d batches, want an unknown outcome after 2", r, f.batches)
 	}
 }
@@ -316,7 +315,7 @@ func TestOneInvalidRecordAmongManyTakesFewBatches(t *testing.T) {
 }
 
 func TestRecordIsEncodedAsByFranzGo(t *testing.T) {
-	keys := wire.KeySource{By: recordio.ByHeader, Header: "id"}
+	keys := wire.KeySource{By: recordclient.ByHeader, Header: "id"}
 	for _, size := range []int{0, 40, 100, 10_000, 2 << 20} {
 		r := Record{Value: []byte(strings.Repeat("v", size)), Headers: []kgo.RecordHeader{{Key: "a"}}, IdempotencyKey: []byte("k")}
 		want := kmsg.Record{OffsetDelta: 300, TimestampDelta64: -1 << 43, Value: r.Value, Headers: []kmsg.Header{{Key: "a"}, {Key: "id", Value: []byte("k")}}}

@@ -22,7 +22,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // Writer holds what all calls of Produce share. It is safe for concurrent use, has no connection of
@@ -65,6 +65,6 @@ type Caller struct {
 
 // topic is a topic's metadata and its batching at one time.
 type topic struct {
-	recordio.Topic
+	recordclient.Topic
 	batching Batching
 }

@@ -15,10 +15,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // OffsetReset says where Consume begins in a partition without a usable committed offset.
@@ -95,7 +95,7 @@ func Consume(ctx context.Context, source *scan.Source, caller *scan.Caller, q Qu
 		return nil, err
 	}
 	if c.Metadata.ID != from.TopicID {
-		return nil, recordio.ErrRecreated
+		return nil, recordclient.ErrRecreated
 	}
 	if err := c.Metadata.CheckPartition(c.cursor.partitionAt(len(from.Committed) - 1)); err != nil {
 		return nil, err
@@ -232,15 +232,15 @@ func (c *consumer) rotate(partitions []int32) []int32 {
 // read sets c.records to one record from each of the partitions in turn. Timestamps play no part,
 // because a record from the future would wait for as long as another partition is busy.
 func (c *consumer) read(ctx context.Context, partitions []int32, limit int, wait time.Duration) error {
-	spans := make([]*scan.Span, len(partitions))
+	spans := make([]*recordclient.Span, len(partitions))
 	places := make(map[int32]int64, len(partitions))
 	for i, partition := range partitions {
-		spans[i] = &scan.Span{Partition: partition, Next: *c.cursor.position(partition), Until: math.MaxInt64}
+		spans[i] = &recordclient.Span{Partition: partition, Next: *c.cursor.position(partition), Until: math.MaxInt64}
 		places[partition] = int64(i)
 	}
 
 	m := newSelection[*render.Whole](limit)
-	visit := func(s *scan.Span, e *scan.Entry) bool {
+	visit := func(s *recordclient.Span, e *recordclient.Entry) bool {
 		nextTurn := func(previous int64) int64 { return cmp.Or(previous, places[s.Partition]) + int64(len(spans)) }
 		build := func() *render.Whole { return render.NewWhole(s.Partition, e, render.PageBytesMax) }
 		return m.offer(s, e, nextTurn, build)
@@ -267,7 +267,7 @@ func (c *consumer) read(ctx context.Context, partitions []int32, limit int, wait
 
 // resetOutside moves the spans that are outside their logs to the log start, if the caller allows
 // that, and returns them. From beyond the end, too, only the start skips no record.
-func (c *consumer) resetOutside(ctx context.Context, spans []*scan.Span) (moved []*scan.Span, _ error) {
+func (c *consumer) resetOutside(ctx context.Context, spans []*recordclient.Span) (moved []*recordclient.Span, _ error) {
 	var outside []int32
 	for _, sp := range spans {
 		if errors.Is(sp.Err, kerr.OffsetOutOfRange) {
@@ -346,9 +346,9 @@ func (c *consumer) complete(ctx context.Context, q Query) error {
 		return err
 	}
 
-	sp := &scan.Span{Partition: w.Partition, Next: w.Offset, Until: w.Offset + 1}
+	sp := &recordclient.Span{Partition: w.Partition, Next: w.Offset, Until: w.Offset + 1}
 	c.Renew()
-	c.Scan(ctx, []*scan.Span{sp}, 0, func(s *scan.Span, e *scan.Entry) bool {
+	c.Scan(ctx, []*recordclient.Span{sp}, 0, func(s *recordclient.Span, e *recordclient.Entry) bool {
 		*w = *render.NewWhole(s.Partition, e, w.EncodedBytes)
 		return true
 	})

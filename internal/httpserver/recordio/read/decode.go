@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // decodeTimeMax ends a page whose records take long to decode.
@@ -27,7 +27,7 @@ func decodePage(
 	ctx, cancel := context.WithTimeout(ctx, render.RegistryWait)
 	defer cancel()
 	go func() {
-		for recordio.Pause(ctx) && !q.Yield() {
+		for recordclient.Pause(ctx) && !q.Yield() {
 		}
 		cancel()
 	}()

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
@@ -27,7 +27,7 @@ func (s slowRegistry) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func TestPageWaitsForASlowRegistryOnlyOnceAndYields(t *testing.T) {
-	for contended, want := range map[bool]time.Duration{false: render.RegistryWait, true: recordio.RetryPause} {
+	for contended, want := range map[bool]time.Duration{false: render.RegistryWait, true: adminclient.RetryInterval} {
 		synctest.Test(t, func(t *testing.T) {
 			schemas, _ := schemaregistry.New(schemaregistry.Config{URL: "http://registry.invalid", Transport: slowRegistry{fakeregistry.New()}})
 			defer schemas.Close()

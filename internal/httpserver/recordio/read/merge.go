@@ -6,8 +6,8 @@ import (
 	"sync"
 
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // rank orders the records of a page. Within a partition, time must not decrease with the offset.
@@ -48,7 +48,7 @@ func newSelection[T sized](limit int) *selection[T] {
 
 // offer reports whether a record is kept for now. timeAfter returns its rank.time from that of its
 // predecessor, which is 0 at first. build is called only if the record may be kept.
-func (m *selection[T]) offer(s *scan.Span, e *scan.Entry, timeAfter func(int64) int64, build func() T) bool {
+func (m *selection[T]) offer(s *recordclient.Span, e *recordclient.Entry, timeAfter func(int64) int64, build func() T) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -75,7 +75,7 @@ func (m *selection[T]) offer(s *scan.Span, e *scan.Entry, timeAfter func(int64) 
 }
 
 // next returns the offset after what the page has of a span.
-func (m *selection[T]) next(s *scan.Span) int64 {
+func (m *selection[T]) next(s *recordclient.Span) int64 {
 	if offset, ok := m.dropped[s.Partition]; ok {
 		return offset
 	}
@@ -105,7 +105,7 @@ func newMerger(limit int, keys wire.KeySource) *merger {
 
 // add is a visitor. Producers set timestamps in any order, so a record ranks by the largest one of
 // its partition so far.
-func (m *merger) add(s *scan.Span, e *scan.Entry) bool {
+func (m *merger) add(s *recordclient.Span, e *recordclient.Entry) bool {
 	newest := func(previous int64) int64 { return max(previous, e.Timestamp) }
 	return m.offer(s, e, newest, func() *render.Preview {
 		p := render.NewPreview(s.Partition, e, m.keys)

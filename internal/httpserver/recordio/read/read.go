@@ -19,10 +19,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 const (
@@ -133,7 +133,7 @@ func (r *reader) repeat(
 		if waitOver && !awaitsLeader {
 			return nil
 		}
-		if (wait > 0 || len(r.Failures) > 0) && !recordio.Pause(ctx) { // a fetch with an error does not wait
+		if (wait > 0 || len(r.Failures) > 0) && !recordclient.Pause(ctx) { // a fetch with an error does not wait
 			return nil
 		}
 
@@ -161,10 +161,10 @@ func (r *reader) pass(ctx context.Context, q Query, wait time.Duration) (*Page, 
 	r.Renew()
 	r.place(ctx)
 
-	var spans []*scan.Span
+	var spans []*recordclient.Span
 	for i, position := range r.cursor.positions {
 		if position != unplaced {
-			spans = append(spans, &scan.Span{Partition: r.cursor.partitionAt(i), Next: position, Until: math.MaxInt64})
+			spans = append(spans, &recordclient.Span{Partition: r.cursor.partitionAt(i), Next: position, Until: math.MaxInt64})
 		}
 	}
 
@@ -212,7 +212,7 @@ func (r *reader) unread() (failures adminclient.Failures, denied error) {
 func (r *reader) selectPartitions() error {
 	c := r.cursor
 	if c.topicID != r.Metadata.ID {
-		return fmt.Errorf("%w, or the cursor belongs to another topic: read without the cursor", recordio.ErrRecreated)
+		return fmt.Errorf("%w, or the cursor belongs to another topic: read without the cursor", recordclient.ErrRecreated)
 	}
 
 	count := 1

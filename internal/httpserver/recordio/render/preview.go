@@ -11,12 +11,11 @@ import (
 	"errors"
 	"unicode/utf8"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // PageBytesMax limits the records of a page, unless it has only one.
@@ -66,7 +65,7 @@ type Header struct {
 }
 
 // NewPreview copies what it keeps of e.
-func NewPreview(partition int32, e *scan.Entry, keys wire.KeySource) *Preview {
+func NewPreview(partition int32, e *recordclient.Entry, keys wire.KeySource) *Preview {
 	p := &Preview{
 		Partition:     partition,
 		Offset:        int64(e.Offset),
@@ -107,9 +106,9 @@ func NewPreview(partition int32, e *scan.Entry, keys wire.KeySource) *Preview {
 
 	var key []byte
 	switch keys.By {
-	case recordio.ByHeader:
-		key = recordio.KeyInHeaders(e.Headers(), keys)
-	case recordio.ByKey:
+	case recordclient.ByHeader:
+		key = recordclient.KeyInHeaders(e.Headers(), keys)
+	case recordclient.ByKey:
 		key = e.Key
 	}
 	if len(key) > 0 {
@@ -138,7 +137,7 @@ var errTooLargeForPreview = errors.New("too large to decode in a preview")
 
 // KeepWire copies the key and the value of e if they are in the wire format. They can then be
 // decoded once the page is chosen, and without holding a batch during a wait for the registry.
-func (p *Preview) KeepWire(topic string, e *scan.Entry) {
+func (p *Preview) KeepWire(topic string, e *recordclient.Entry) {
 	keep := func(data schemaregistry.Data) (kept schemaregistry.Data, _ *Decoded) {
 		switch {
 		case e.Unreadable || !data.Framed():
@@ -156,7 +155,9 @@ func (p *Preview) KeepWire(topic string, e *scan.Entry) {
 	p.wire.Value, p.DecodedValue = keep(r.Value)
 }
 
-func timestampType(e *scan.Entry) string { return recordjson.TimestampType(e.Batch.AppendTime() != 0) }
+func timestampType(e *recordclient.Entry) string {
+	return recordjson.TimestampType(e.Batch.AppendTime() != 0)
+}
 
 func sizeOf(b []byte) *int {
 	if b == nil {

@@ -3,16 +3,16 @@ package render
 import (
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/recordclient"
 	"github.com/oncemq/oncemq/internal/testutil/fakeregistry"
 )
 
 func TestPreviewDoesNotHoldAHugeValueToDecodeIt(t *testing.T) {
 	var p Preview
-	e := new(scan.Entry)
+	e := new(recordclient.Entry)
 	e.Value = fakeregistry.Frame(fakeregistry.AvroID, make([]byte, wirePages*PageBytesMax))
 	p.KeepWire("t", e)
 	held := p.wire.Value.Size()
@@ -22,7 +22,7 @@ func TestPreviewDoesNotHoldAHugeValueToDecodeIt(t *testing.T) {
 }
 
 func TestPreviewOfAnUnreadableRecordHasOnlyItsPosition(t *testing.T) {
-	e := &scan.Entry{Batch: new(batch.Header), Unreadable: true}
+	e := &recordclient.Entry{Batch: new(batch.Header), Unreadable: true}
 	e.Offset = 1
 
 	if p := NewPreview(2, e, wire.KeySource{}); p.Partition != 2 || p.Offset != 1 || !p.Truncated || p.Value != nil {

@@ -9,10 +9,10 @@ import (
 	"unicode/utf8"
 
 	"github.com/oncemq/oncemq/internal/base/escape"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // Whole is a record of which nothing is cut.
@@ -30,7 +30,7 @@ type Whole struct {
 }
 
 // NewWhole copies the record unless it has more than bytesMax.
-func NewWhole(partition int32, e *scan.Entry, bytesMax int) *Whole {
+func NewWhole(partition int32, e *recordclient.Entry, bytesMax int) *Whole {
 	w := &Whole{
 		Partition:     partition,
 		Offset:        int64(e.Offset),

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 const (
@@ -30,7 +30,7 @@ var (
 )
 
 // Find fetches one record and passes it to visit, which must return false.
-func (s *Scanner) Find(ctx context.Context, topic string, partition int32, offset int64, visit Visitor) error {
+func (s *Scanner) Find(ctx context.Context, topic string, partition int32, offset int64, visit recordclient.Visitor) error {
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
 
@@ -42,9 +42,9 @@ func (s *Scanner) Find(ctx context.Context, topic string, partition int32, offse
 			return err
 		}
 
-		sp := &Span{Partition: partition, Next: offset, Until: offset + 1}
+		sp := &recordclient.Span{Partition: partition, Next: offset, Until: offset + 1}
 		s.Renew()
-		s.Scan(ctx, []*Span{sp}, 0, visit)
+		s.Scan(ctx, []*recordclient.Span{sp}, 0, visit)
 
 		switch {
 		case sp.Stopped:
@@ -53,7 +53,7 @@ func (s *Scanner) Find(ctx context.Context, topic string, partition int32, offse
 			return ErrNoRecord
 		case errors.Is(sp.Err, kerr.TopicAuthorizationFailed):
 			return fmt.Errorf("read topic %s: %w", topic, adminclient.Simplify(sp.Err))
-		case s.source.now().Sub(began) >= LeaderWait || !recordio.Pause(ctx):
+		case s.source.now().Sub(began) >= LeaderWait || !recordclient.Pause(ctx):
 			return fmt.Errorf("%w: partition %d: %v", ErrUnavailable, partition, adminclient.Simplify(cmp.Or(sp.Err, adminclient.ErrMissingResult))) //nolint:errorlint // the cause must not decide the status
 		}
 	}

@@ -8,12 +8,13 @@ import (
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/recordclient"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 const (
-	// smallFrameBytesMax is above any fetch response that has no batch larger than fetchBytes.
-	smallFrameBytesMax = 2 * fetchBytes
+	// smallFrameBytesMax is above any fetch response that has no batch larger than recordclient.FetchBytes.
+	smallFrameBytesMax = 2 * recordclient.FetchBytes
 	// frameBytesMax is above a response with the largest batch that a topic can allow.
 	frameBytesMax = 130 << 20
 )

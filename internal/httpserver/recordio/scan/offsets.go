@@ -8,10 +8,10 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // This file finds the offsets at which spans begin.
@@ -31,11 +31,7 @@ func (s *Scanner) LowerToTime(ctx context.Context, l *adminclient.Leaders, posit
 
 // Leaders returns the leaders in Metadata, for listing offsets with Caller.Client.
 func (s *Scanner) Leaders() *adminclient.Leaders {
-	detail := kadm.TopicDetail{Topic: s.Metadata.Name, ID: s.Metadata.ID, Partitions: make(kadm.PartitionDetails)}
-	for p, leader := range s.Metadata.Leaders {
-		detail.Partitions[int32(p)] = kadm.PartitionDetail{Topic: s.Metadata.Name, Partition: int32(p), Leader: leader}
-	}
-	return s.caller.Client.Leaders(s.source.now, detail)
+	return s.caller.Client.Leaders(s.source.now, s.Metadata.Detail())
 }
 
 // Offsets is Leaders.Offsets, and puts the partitions without a result into Failures.
@@ -78,17 +74,17 @@ func (s *Scanner) FindLast(ctx context.Context, begins, ends map[int32]int64, n 
 		tails[partition] = &tail{begin: begin, end: ends[partition], searched: ends[partition]}
 	}
 
-	collect := func(sp *Span, e *Entry) bool {
+	collect := func(sp *recordclient.Span, e *recordclient.Entry) bool {
 		t := tails[sp.Partition]
 		t.window = lastOf(append(t.window, stamp{int64(e.Offset), e.Timestamp}), n)
 		return true
 	}
 
 	for width := int64(n); ; width = min(width, 1<<59) * growth {
-		var spans []*Span
+		var spans []*recordclient.Span
 		for partition, t := range tails {
 			if len(t.found) < n && t.searched > t.begin {
-				spans = append(spans, &Span{Partition: partition, Next: max(t.searched-width, t.begin), Until: t.searched})
+				spans = append(spans, &recordclient.Span{Partition: partition, Next: max(t.searched-width, t.begin), Until: t.searched})
 			}
 		}
 		if len(spans) == 0 {
@@ -151,8 +147,8 @@ func takeNewest(tails map[int32]*tail, n int) map[int32]int64 {
 }
 
 // PassDeleted moves the spans that begin below their log start up to it, and returns them.
-func (s *Scanner) PassDeleted(ctx context.Context, spans []*Span) (moved []*Span) {
-	outside := slices.DeleteFunc(slices.Clone(spans), func(sp *Span) bool { return !errors.Is(sp.Err, kerr.OffsetOutOfRange) })
+func (s *Scanner) PassDeleted(ctx context.Context, spans []*recordclient.Span) (moved []*recordclient.Span) {
+	outside := slices.DeleteFunc(slices.Clone(spans), func(sp *recordclient.Span) bool { return !errors.Is(sp.Err, kerr.OffsetOutOfRange) })
 	if len(outside) == 0 {
 		return nil
 	}

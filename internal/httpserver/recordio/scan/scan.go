@@ -1,25 +1,21 @@
 package scan
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/panics"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 const (
-	// fetchBytes limits a fetch response, except for its first batch.
-	fetchBytes = 1 << 20
 	// partitionBytesMin is the least that a fetch asks of a partition: a client's default batch.
 	partitionBytesMin = 32 << 10
 	// scanBytesMax limits the uncompressed batches that a scanner takes from one node. The batch that
@@ -27,37 +23,10 @@ const (
 	scanBytesMax = 128 << 20
 )
 
-// Span is a range of offsets of one partition that is being read.
-type Span struct {
-	Partition int32
-	// Next is the first offset that has not been visited, and Until the first that is not wanted.
-	// Until falls to the high watermark, or to the last stable offset, unless it is Fixed.
-	Next, Until int64
-	Fixed       bool
-	Stopped     bool  // the visitor has declined the record at Next
-	Err         error // why the partition cannot be read
-	Unreadable  error // why the records of a batch were not decoded
-}
-
-// Done reports whether the span has been read to its end, or cannot advance.
-func (s *Span) Done() bool { return s.Stopped || s.Err != nil || s.Next >= s.Until }
-
-// Entry is a record with the header of its batch.
-type Entry struct {
-	record.Record
-	Batch *batch.Header
-	// Unreadable means that only the offset and the timestamp of the batch are known.
-	Unreadable bool
-}
-
-// Visitor gets the records of a span in order, and returns false to end the span before e. The
-// slices of e are valid only during the call. Calls for spans on different nodes are concurrent.
-type Visitor func(s *Span, e *Entry) bool
-
 // Scanner fetches from the leaders of one topic, without a fetch session. It must be closed.
 type Scanner struct {
 	// Metadata is the result of the latest Refresh.
-	Metadata *recordio.Topic
+	Metadata *recordclient.Topic
 	// Failures has the partitions whose offsets could not be found. The owner may add and remove some.
 	Failures map[int32]error
 	// Notes has the reasons why records were skipped, or not selected as asked.
@@ -144,22 +113,23 @@ func (s *Scanner) Renew() {
 
 // Refresh updates the metadata of the topic.
 func (s *Scanner) Refresh(ctx context.Context, name string) error {
-	t, err := recordio.LookUp(ctx, s.node(s.source.node), name, false)
+	t, err := recordclient.LookUp(ctx, s.node(s.source.node), name, false)
 	if err != nil {
 		return err
 	}
 	if s.Metadata != nil && s.Metadata.ID != t.ID {
-		return recordio.ErrRecreated
+		return recordclient.ErrRecreated
 	}
 	s.Metadata = &t
 	return nil
 }
 
-// Scan visits the records of spans, until each is done or its node has reached scanBytesMax.
+// Scan visits the records of spans, until each is done or its node has reached scanBytesMax. It
+// calls visit concurrently for the spans on different nodes.
 //
 // If wait is not 0, each node waits that long for a record. The first node that has one ends the
 // scan, which leaves the spans of the others as they are.
-func (s *Scanner) Scan(ctx context.Context, spans []*Span, wait time.Duration, visit Visitor) {
+func (s *Scanner) Scan(ctx context.Context, spans []*recordclient.Span, wait time.Duration, visit recordclient.Visitor) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
@@ -175,8 +145,8 @@ func (s *Scanner) Scan(ctx context.Context, spans []*Span, wait time.Duration, v
 }
 
 // ByLeader groups spans by their leader, and fails those without one.
-func (s *Scanner) ByLeader(spans []*Span) map[*Node][]*Span {
-	led := make(map[*Node][]*Span)
+func (s *Scanner) ByLeader(spans []*recordclient.Span) map[*Node][]*recordclient.Span {
+	led := make(map[*Node][]*recordclient.Span)
 	for _, sp := range spans {
 		if leader := s.Metadata.Leaders[sp.Partition]; leader < 0 {
 			sp.Err = adminclient.ErrNoLeader
@@ -192,23 +162,23 @@ var errOvertaken = errors.New("another node has records")
 
 // scan reports whether a span has advanced.
 func (n *Node) scan(
-	ctx context.Context, t *recordio.Topic, spans []*Span, wait time.Duration, visit Visitor,
+	ctx context.Context, t *recordclient.Topic, spans []*recordclient.Span, wait time.Duration, visit recordclient.Visitor,
 ) (advanced bool) {
 	for ; n.HasRoom(); wait = 0 {
-		spans = slices.DeleteFunc(spans, (*Span).Done)
+		spans = slices.DeleteFunc(spans, (*recordclient.Span).Done)
 		if len(spans) == 0 {
 			break
 		}
 
 		moved, err := n.Fetch(ctx, t, spans, wait, visit)
 		if err != nil && !errors.Is(context.Cause(ctx), errOvertaken) {
-			for _, sp := range slices.DeleteFunc(spans, (*Span).Done) {
+			for _, sp := range slices.DeleteFunc(spans, (*recordclient.Span).Done) {
 				sp.Err = err
 			}
 		}
 		advanced = advanced || moved
 
-		stuck := !moved && !slices.ContainsFunc(spans, (*Span).Done)
+		stuck := !moved && !slices.ContainsFunc(spans, (*recordclient.Span).Done)
 		if err != nil || stuck {
 			break
 		}
@@ -218,44 +188,37 @@ func (n *Node) scan(
 
 // Fetch sends one request, and reports whether a span has advanced.
 func (n *Node) Fetch(
-	ctx context.Context, t *recordio.Topic, spans []*Span, wait time.Duration, visit Visitor,
+	ctx context.Context, t *recordclient.Topic, spans []*recordclient.Span, wait time.Duration, visit recordclient.Visitor,
 ) (moved bool, err error) {
-	response, f, err := n.roundTrip(ctx, n.fetchRequest(t, spans, wait), wait)
-	if err != nil {
-		return false, err
-	}
+	fetch := n.plan(t, spans, wait)
+	req := fetch.Request()
+	req.Version = fetchVersion
+	response, f, err := n.roundTrip(ctx, req, wait)
 	defer f.release()
 
-	resp := response.(*kmsg.FetchResponse)
-	n.Throttled = time.Duration(resp.ThrottleMillis) * time.Millisecond
-	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(spans) {
-		return false, cmp.Or(kerr.ErrorForCode(resp.ErrorCode), adminclient.ErrMissingResult)
+	resp, _ := response.(*kmsg.FetchResponse)
+	if err := fetch.Complete(resp, err); err != nil {
+		return false, err
 	}
+	n.Throttled = time.Duration(resp.ThrottleMillis) * time.Millisecond
 
 	n.decompressor = decompressor{memory: n.memory, sweeping: n.wide}
 	defer n.decompressor.release()
-	for i := range resp.Topics[0].Partitions {
-		p := &resp.Topics[0].Partitions[i]
-		at := slices.IndexFunc(spans, func(sp *Span) bool { return sp.Partition == p.Partition })
-		if at < 0 {
-			return moved, adminclient.ErrMissingResult
-		}
-
-		sp := spans[at]
-		from := sp.Next
-		sp.Err = kerr.ErrorForCode(p.ErrorCode)
+	for i, sp := range spans {
+		read := &fetch.Reads[i]
+		sp.Err = read.Err
 		if sp.Err != nil {
 			continue
 		}
 		if !sp.Fixed { // a new leader's offsets can be behind for a moment
-			sp.Until = min(sp.Until, p.HighWatermark)
+			sp.Until = min(sp.Until, read.Response.HighWatermark)
 			if !n.uncommitted {
-				sp.Until = min(sp.Until, p.LastStableOffset)
+				sp.Until = min(sp.Until, read.Response.LastStableOffset)
 			}
 		}
 
-		err = n.visitBatches(ctx, &n.decompressor, sp, p.RecordBatches, abortedIn(p), visit)
-		moved = moved || sp.Next > from
+		err = n.visitBatches(ctx, &n.decompressor, sp, read.Response, visit)
+		moved = moved || sp.Next > int64(read.Offset)
 		if err != nil {
 			return moved, err
 		}
@@ -263,135 +226,43 @@ func (n *Node) Fetch(
 	return moved, nil
 }
 
-func (n *Node) fetchRequest(t *recordio.Topic, spans []*Span, wait time.Duration) *kmsg.FetchRequest {
-	req := kmsg.NewPtrFetchRequest()
-	req.Version = fetchVersion
-	req.SessionEpoch = -1
-	req.MaxWaitMillis = int32(wait.Milliseconds())
-	req.MinBytes = 1
-	req.MaxBytes = fetchBytes
-	if !n.uncommitted {
-		req.IsolationLevel = 1
-	}
-
-	partitionBytes := max(fetchBytes/len(spans), partitionBytesMin)
+func (n *Node) plan(t *recordclient.Topic, spans []*recordclient.Span, wait time.Duration) *recordclient.Fetch {
+	partitionBytes := max(recordclient.FetchBytes/len(spans), partitionBytesMin)
 	if n.wide {
-		partitionBytes = fetchBytes
+		partitionBytes = recordclient.FetchBytes
 	}
 
-	req.Topics = []kmsg.FetchRequestTopic{{TopicID: t.ID}}
+	fetch := &recordclient.Fetch{BytesMax: recordclient.FetchBytes, Wait: wait, Committed: !n.uncommitted}
 	for _, sp := range spans {
-		p := kmsg.NewFetchRequestTopicPartition()
-		p.Partition = sp.Partition
-		p.FetchOffset = sp.Next
-		p.PartitionMaxBytes = int32(partitionBytes)
-		req.Topics[0].Partitions = append(req.Topics[0].Partitions, p)
+		fetch.Reads = append(fetch.Reads, sp.NextRead(t, partitionBytes))
 	}
-	return req
+	return fetch
 }
 
-// aborted holds the first offsets of a response's aborted transactions, ascending for each
-// producer.
-type aborted map[batch.ProducerID][]batch.Offset
-
-// abortedIn relies on the ascending order in which a node lists the transactions.
-func abortedIn(p *kmsg.FetchResponseTopicPartition) aborted {
-	a := make(aborted)
-	for _, t := range p.AbortedTransactions {
-		producer := batch.ProducerID(t.ProducerID)
-		a[producer] = append(a[producer], batch.Offset(t.FirstOffset))
-	}
-	return a
-}
-
-// hides reports whether a batch is a marker or was aborted. It must see each batch in order.
-func (a aborted) hides(h *batch.Header) bool {
-	firsts := a[h.ProducerID]
-	within := h.Transactional() && len(firsts) > 0 && firsts[0] <= h.LastOffset()
-	if within && h.Control() {
-		a[h.ProducerID] = firsts[1:]
-	}
-	return within || h.Control()
-}
-
-// visitBatches advances sp through the batches in b. The error is errBusy.
-func (n *Node) visitBatches(ctx context.Context, d *decompressor, sp *Span, b []byte, a aborted, visit Visitor) error {
-	for len(b) > 0 && !sp.Done() && n.HasRoom() {
-		h, err := batch.CheckCompacted(b)
+// visitBatches advances sp through the batches of a response. The error is errBusy.
+func (n *Node) visitBatches(ctx context.Context, d *decompressor, sp *recordclient.Span, r recordclient.Response, visit recordclient.Visitor) error {
+	for b, err := range r.Batches(batch.Offset(sp.Next)) {
+		if sp.Done() || !n.HasRoom() {
+			break
+		}
+		sp.Err = err
 		if err != nil {
-			sp.Err = err
 			break
 		}
 
-		if a.hides(&h) {
-			sp.Next = max(sp.Next, min(int64(h.NextOffset()), sp.Until))
-			n.scanned += h.Size
-			b = b[h.Size:]
-			continue
+		var plain []byte
+		if b.Visible() {
+			plain, err = d.records(ctx, b.Bytes, b.Header)
 		}
-
-		plain, err := d.records(ctx, b[:h.Size], h)
 		switch {
 		case errors.Is(err, errBusy):
 			return err
 		case errors.Is(err, record.ErrTooLarge):
 			n.scanned = scanBytesMax
-		case err == nil:
-			err = sp.visitRecords(plain, &h, visit)
-		}
-		if err != nil {
-			sp.visitUnreadable(&h, err, visit)
 		}
 
-		if !sp.Stopped { // this also passes an offset gap at the end of the batch
-			sp.Next = max(sp.Next, min(int64(h.NextOffset()), sp.Until))
-		}
-		n.scanned += max(h.Size, len(plain))
-		b = b[h.Size:]
+		sp.VisitBatch(&b, plain, err, visit)
+		n.scanned += max(b.Size, len(plain))
 	}
 	return nil
-}
-
-// offer passes e to visit if it lies in the span, and reports whether later records are wanted.
-func (s *Span) offer(e *Entry, visit Visitor) bool {
-	switch offset := int64(e.Offset); {
-	case offset < s.Next:
-	case offset >= s.Until:
-		return false
-	case visit(s, e):
-		s.Next = offset + 1
-	default:
-		s.Next = offset
-		s.Stopped = true
-	}
-	return !s.Stopped
-}
-
-func (s *Span) visitRecords(plain []byte, h *batch.Header, visit Visitor) error {
-	e := Entry{Batch: h}
-	for r, err := range record.All(plain, *h) {
-		e.Record = r
-		if err != nil || !s.offer(&e, visit) {
-			return err
-		}
-	}
-	return nil
-}
-
-// visitUnreadable offers an entry for each remaining record of a batch that the broker stored
-// without checking its records, so that the batch neither vanishes nor blocks what follows it.
-//
-// A mirror's batch can have billions of offsets more than records. Their places are unknown, so
-// they count as its first offsets, and a span that starts behind those gets one entry.
-func (s *Span) visitUnreadable(h *batch.Header, reason error, visit Visitor) {
-	s.Unreadable = reason
-	e := Entry{Batch: h, Unreadable: true}
-	e.Offset = max(h.BaseOffset, batch.Offset(s.Next))
-	e.Timestamp = h.MaxTimestamp
-
-	lastRecord := h.BaseOffset + batch.Offset(h.Count) - 1
-	last := min(max(lastRecord, e.Offset), h.LastOffset())
-	for e.Offset <= last && s.offer(&e, visit) {
-		e.Offset++
-	}
 }

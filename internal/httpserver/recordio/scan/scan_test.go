@@ -4,15 +4,19 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/recordclient"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/testutil/fakeleader"
@@ -20,20 +24,24 @@ import (
 )
 
 // entries collects what a scan visits.
-type entries []Entry
+type entries []recordclient.Entry
 
-func (all *entries) add(_ *Span, e *Entry) bool {
+func (all *entries) add(_ *recordclient.Span, e *recordclient.Entry) bool {
 	*all = append(*all, *e)
 	return true
+}
+
+func response(batches ...[]byte) recordclient.Response {
+	return recordclient.Response{FetchResponseTopicPartition: &kmsg.FetchResponseTopicPartition{RecordBatches: slices.Concat(batches...)}}
 }
 
 // A broker stores such a batch if its check of compressed batches is off.
 func TestUndecodableBatchNeitherVanishesNorBlocks(t *testing.T) {
 	var n Node
 	d := decompressor{memory: &NewSource(1, 160<<20, nil, nil).memory}
-	sp := &Span{Next: 1, Until: math.MaxInt64}
+	sp := &recordclient.Span{Next: 1, Until: math.MaxInt64}
 	var got entries
-	if err := n.visitBatches(t.Context(), &d, sp, append(fakeleader.TwoRecords(0, 1), fakeleader.TwoRecords(2, 0)...), nil, got.add); err != nil {
+	if err := n.visitBatches(t.Context(), &d, sp, response(fakeleader.TwoRecords(0, 1), fakeleader.TwoRecords(2, 0)), got.add); err != nil {
 		t.Fatal(err)
 	}
 	if len(got) != 3 || got[0].Offset != 1 || !got[0].Unreadable || got[0].Value != nil || string(got[2].Value) != "b" || sp.Next != 4 || sp.Unreadable == nil {
@@ -54,8 +62,8 @@ func TestUndecodableBatchHasNoEntriesForItsGap(t *testing.T) {
 		var n Node
 		var got entries
 		d := decompressor{memory: &NewSource(1, 160<<20, nil, nil).memory}
-		sp := &Span{Next: from, Until: math.MaxInt64}
-		err := n.visitBatches(t.Context(), &d, sp, b, nil, got.add)
+		sp := &recordclient.Span{Next: from, Until: math.MaxInt64}
+		err := n.visitBatches(t.Context(), &d, sp, response(b), got.add)
 		d.release()
 		if err != nil || len(got) != want || sp.Next != 1000 {
 			t.Errorf("from %d: %d entries up to offset %d, %v; want %d up to 1000", from, len(got), sp.Next, err, want)
@@ -69,9 +77,9 @@ func TestScanWithoutMemoryKeepsItsPosition(t *testing.T) {
 	d.memory.usual.Reserve(d.memory.usual.Limit(), nil, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	sp := &Span{Until: math.MaxInt64}
+	sp := &recordclient.Span{Until: math.MaxInt64}
 	var got entries
-	err := n.visitBatches(ctx, &d, sp, append(fakeleader.TwoRecords(0, 0), fakeleader.TwoRecords(2, 1)...), nil, got.add)
+	err := n.visitBatches(ctx, &d, sp, response(fakeleader.TwoRecords(0, 0), fakeleader.TwoRecords(2, 1)), got.add)
 	if !errors.Is(err, errBusy) || sp.Next != 2 || len(got) != 2 {
 		t.Errorf("error %v, next offset %d and %d entries, want errBusy, 2 and 2", err, sp.Next, len(got))
 	}
@@ -130,7 +138,9 @@ func TestPanicOfVisitorReachesItsRequestAndReleasesMemory(t *testing.T) {
 		s := source.NewScanner(&Caller{Dial: fakeleader.Dial(t, kafkatest.Zeros(kafkatest.Codec("gzip"), 100))}, false)
 		defer s.Close()
 
-		p := panics.Catch(func() { _ = s.Find(t.Context(), "t", 0, 0, func(*Span, *Entry) bool { panic("planted") }) })
+		p := panics.Catch(func() {
+			_ = s.Find(t.Context(), "t", 0, 0, func(*recordclient.Span, *recordclient.Entry) bool { panic("planted") })
+		})
 		if p == nil || !strings.HasPrefix(p.String(), "planted") {
 			t.Fatalf("the request got the panic %v, want the planted one", p)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 const (
@@ -33,9 +34,9 @@ type cursor struct {
 	from, to scan.Start
 	// The search selects the partitions from first to below end. Those from unopened on are unopened.
 	first, unopened, end int32
-	waiting              []int32      // at most waitingMax, least recently tried first
-	open                 []*scan.Span // at most PartitionsMax
-	offsets              int64        // in all ranges so far
+	waiting              []int32              // at most waitingMax, least recently tried first
+	open                 []*recordclient.Span // at most PartitionsMax
+	offsets              int64                // in all ranges so far
 }
 
 // unplaced returns the number of partitions that have no range yet.
@@ -124,7 +125,7 @@ func parseCursor(text string) (*cursor, error) {
 	c.end = int32(take(unopened, math.MaxInt32))
 	c.offsets = take(0, math.MaxInt64)
 	c.waiting = make([]int32, take(0, waitingMax))
-	c.open = make([]*scan.Span, take(0, scan.PartitionsMax))
+	c.open = make([]*recordclient.Span, take(0, scan.PartitionsMax))
 
 	seen := make(map[int32]bool)
 	takePartition := func() int32 {
@@ -140,7 +141,7 @@ func parseCursor(text string) (*cursor, error) {
 		partition := takePartition()
 		next := take(0, math.MaxInt64)
 		length := take(1, math.MaxInt64-next)
-		c.open[i] = &scan.Span{Partition: partition, Next: next, Until: next + length, Fixed: true}
+		c.open[i] = &recordclient.Span{Partition: partition, Next: next, Until: next + length, Fixed: true}
 	}
 
 	if !valid || len(b) > 0 {

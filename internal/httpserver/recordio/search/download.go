@@ -6,9 +6,9 @@ import (
 	"io"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 const (
@@ -86,7 +86,7 @@ func (d *matchDownload) copyStep(ctx context.Context) error {
 }
 
 // collect is a collector. It copies a record only if that fits.
-func (d *matchDownload) collect(ctx context.Context, _ *recordio.Topic, partition int32, e *scan.Entry) (keep, error) {
+func (d *matchDownload) collect(ctx context.Context, _ *recordclient.Topic, partition int32, e *recordclient.Entry) (keep, error) {
 	w := render.NewWhole(partition, e, 0)
 	w.Decode(ctx, d.Schemas, render.Encoded(d.Topic, &e.Record))
 	if err := w.Unavailable(); err != nil { // any other error is part of the line

@@ -6,11 +6,11 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
+	"github.com/oncemq/oncemq/internal/recordclient"
 	"github.com/oncemq/oncemq/internal/testutil/fakeregistry"
 )
 
@@ -26,7 +26,7 @@ func collectMatch(t *testing.T, d *matchDownload, b []byte) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		keep, err := d.collect(t.Context(), nil, 0, &scan.Entry{Record: r, Batch: &h})
+		keep, err := d.collect(t.Context(), nil, 0, &recordclient.Entry{Record: r, Batch: &h})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/read"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // addCursor adds the bytes of a cursor to the corpus, without the checksum.
@@ -32,7 +33,7 @@ func FuzzSearchCursor(f *testing.F) {
 	addCursor(f, (&cursor{from: scan.Start{Kind: scan.StartLast, N: 5}, to: ToEnd, end: math.MaxInt32}).String())
 	addCursor(f, (&cursor{
 		first: 1, unopened: 5, end: 9, offsets: math.MaxInt64, waiting: []int32{4, 1},
-		open: []*scan.Span{{Partition: 2, Until: 7}, {Partition: 3, Next: 9, Until: math.MaxInt64}},
+		open: []*recordclient.Span{{Partition: 2, Until: 7}, {Partition: 3, Next: 9, Until: math.MaxInt64}},
 	}).String())
 
 	f.Fuzz(func(t *testing.T, b []byte) {

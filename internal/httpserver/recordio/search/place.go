@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // This file gives the partitions of a search their ranges of offsets.
@@ -95,7 +96,7 @@ func (s *step) openWave(ctx context.Context, wave []int32) {
 		}
 
 		if from < until {
-			c.open = append(c.open, &scan.Span{Partition: partition, Next: from, Until: until, Fixed: true})
+			c.open = append(c.open, &recordclient.Span{Partition: partition, Next: from, Until: until, Fixed: true})
 			c.offsets += until - from
 		}
 	}
@@ -127,7 +128,7 @@ func (s *step) resolve(
 
 // passRetention moves the open partitions that retention has overtaken up to their log start.
 func (s *step) passRetention(ctx context.Context) error {
-	if !slices.ContainsFunc(s.at.open, func(sp *scan.Span) bool { return errors.Is(sp.Err, kerr.OffsetOutOfRange) }) {
+	if !slices.ContainsFunc(s.at.open, func(sp *recordclient.Span) bool { return errors.Is(sp.Err, kerr.OffsetOutOfRange) }) {
 		return nil
 	}
 	return s.withClient(ctx, func() { s.PassDeleted(ctx, s.at.open) })

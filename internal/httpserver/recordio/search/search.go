@@ -14,11 +14,11 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/delay"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/kafka/recordfilter"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 const (
@@ -105,7 +105,7 @@ func (r *Runner) Search(ctx context.Context, caller *scan.Caller, q Query, from 
 		}
 	}
 
-	collect := func(ctx context.Context, t *recordio.Topic, partition int32, e *scan.Entry) (keep, error) {
+	collect := func(ctx context.Context, t *recordclient.Topic, partition int32, e *recordclient.Entry) (keep, error) {
 		p := render.NewPreview(partition, e, t.Keys)
 		p.Decode(ctx, q.Schemas, render.Encoded(q.Topic, &e.Record))
 		return func() (kept, full bool) {
@@ -135,7 +135,7 @@ func (r *Runner) Search(ctx context.Context, caller *scan.Caller, q Query, from 
 
 // collector copies a match into its form in the result. Calls are concurrent. ctx limits the
 // wait for a schema. An error is that of ctx or wraps schemaregistry.ErrUnavailable.
-type collector func(ctx context.Context, t *recordio.Topic, partition int32, e *scan.Entry) (keep, error)
+type collector func(ctx context.Context, t *recordclient.Topic, partition int32, e *recordclient.Entry) (keep, error)
 
 // keep adds a match to the result if it fits. Calls are serialized, and none follows a full result.
 type keep func() (kept, full bool)
@@ -173,7 +173,7 @@ func (se *searcher) advance(ctx context.Context, patience time.Duration, collect
 		if err != nil || advanced {
 			return err
 		}
-		if se.now().Sub(began) >= patience || !recordio.Pause(ctx) {
+		if se.now().Sub(began) >= patience || !recordclient.Pause(ctx) {
 			return fmt.Errorf("%w: %v", ErrStalled, cmp.Or(se.delayed, adminclient.ErrTimedOut)) //nolint:errorlint // the cause must not decide the status
 		}
 	}
@@ -262,7 +262,7 @@ func (s *step) begin(ctx context.Context) error {
 	case c.fingerprint != s.Fingerprint:
 		return ErrOtherSearch
 	case c.topicID != s.Metadata.ID:
-		return fmt.Errorf("%w: search again without the cursor", recordio.ErrRecreated)
+		return fmt.Errorf("%w: search again without the cursor", recordclient.ErrRecreated)
 	case c.end > count: // this node has yet to learn of new partitions
 		return fmt.Errorf("the cursor has %d partitions and the topic %d: %w", c.end, count, kerr.LeaderNotAvailable)
 	}
@@ -284,8 +284,8 @@ func (s *step) run(ctx context.Context) error {
 			return err
 		}
 
-		s.at.open = slices.DeleteFunc(s.at.open, func(sp *scan.Span) bool { return sp.Next >= sp.Until })
-		canAdvance := slices.ContainsFunc(s.at.open, func(sp *scan.Span) bool { return sp.Err == nil })
+		s.at.open = slices.DeleteFunc(s.at.open, func(sp *recordclient.Span) bool { return sp.Next >= sp.Until })
+		canAdvance := slices.ContainsFunc(s.at.open, func(sp *recordclient.Span) bool { return sp.Err == nil })
 		if s.full || ctx.Err() != nil || canAdvance {
 			return nil
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/recordfilter"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
+	"github.com/oncemq/oncemq/internal/recordclient"
 	"github.com/oncemq/oncemq/internal/testutil/fakeleader"
 	"github.com/oncemq/oncemq/internal/testutil/fakeregistry"
 )
@@ -31,7 +32,7 @@ func TestLargestSearchCursorRoundTripsWithinTheHeaderLimit(t *testing.T) {
 		c.waiting = append(c.waiting, partitions-1-i)
 	}
 	for i := range int32(scan.PartitionsMax) {
-		c.open = append(c.open, &scan.Span{Partition: partitions/2 + i, Next: math.MaxInt64 / 2, Until: math.MaxInt64, Fixed: true})
+		c.open = append(c.open, &recordclient.Span{Partition: partitions/2 + i, Next: math.MaxInt64 / 2, Until: math.MaxInt64, Fixed: true})
 	}
 	if got, err := parseCursor(c.String()); err != nil || !reflect.DeepEqual(got, c) || len(c.String()) > 12_000 {
 		t.Errorf("the cursor of %d characters does not round-trip: error %v", len(c.String()), err)
@@ -40,12 +41,12 @@ func TestLargestSearchCursorRoundTripsWithinTheHeaderLimit(t *testing.T) {
 
 func TestSearchCursorWithAValidChecksumIsStillChecked(t *testing.T) {
 	for name, c := range map[string]*cursor{
-		"repeated partition":  {unopened: 2, end: 2, waiting: []int32{1}, open: []*scan.Span{{Partition: 1, Until: 1}}},
+		"repeated partition":  {unopened: 2, end: 2, waiting: []int32{1}, open: []*recordclient.Span{{Partition: 1, Until: 1}}},
 		"partition above end": {unopened: 2, end: 2, waiting: []int32{2}},
 		"unopened above end":  {unopened: 3, end: 2},
 		"negative partition":  {first: -1},
-		"negative offset":     {unopened: 1, end: 1, open: []*scan.Span{{Next: -1, Until: 1}}},
-		"reversed range":      {unopened: 1, end: 1, open: []*scan.Span{{Next: 2, Until: 1}}},
+		"negative offset":     {unopened: 1, end: 1, open: []*recordclient.Span{{Next: -1, Until: 1}}},
+		"reversed range":      {unopened: 1, end: 1, open: []*recordclient.Span{{Next: 2, Until: 1}}},
 		"too many records":    {from: scan.Start{Kind: scan.StartLast, N: scan.RecordsMax + 1}},
 	} {
 		if _, err := parseCursor(c.String()); !errors.Is(err, recordio.ErrInvalidCursor) {
@@ -92,7 +93,7 @@ func TestWaitingHolderOfACPUTurnGivesWay(t *testing.T) {
 }
 
 // stepOver returns a step that has sp open on a partition with these batches.
-func stepOver(t *testing.T, filter *recordfilter.Filter, sp *scan.Span, collect collector, batches ...[]byte) *step {
+func stepOver(t *testing.T, filter *recordfilter.Filter, sp *recordclient.Span, collect collector, batches ...[]byte) *step {
 	runner := NewRunner(scan.NewSource(1, 160<<20, nil, time.Now), 1<<20, nil)
 	runner.cpus = turns.New[any](1)
 	se := &searcher{Query: Query{Filter: filter}, runner: runner, caller: &scan.Caller{Dial: fakeleader.Dial(t, batches...)}}
@@ -102,13 +103,13 @@ func stepOver(t *testing.T, filter *recordfilter.Filter, sp *scan.Span, collect 
 	if err := s.begin(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	s.at.open = []*scan.Span{sp}
+	s.at.open = []*recordclient.Span{sp}
 	return s
 }
 
 // searchBatches searches batches, and returns the offsets of the matches.
-func searchBatches(t *testing.T, filter *recordfilter.Filter, sp *scan.Span, batches ...[]byte) (s *step, offsets []int64) {
-	s = stepOver(t, filter, sp, func(_ context.Context, _ *recordio.Topic, _ int32, e *scan.Entry) (keep, error) {
+func searchBatches(t *testing.T, filter *recordfilter.Filter, sp *recordclient.Span, batches ...[]byte) (s *step, offsets []int64) {
+	s = stepOver(t, filter, sp, func(_ context.Context, _ *recordclient.Topic, _ int32, e *recordclient.Entry) (keep, error) {
 		offsets = append(offsets, int64(e.Offset))
 		return func() (kept, full bool) { return true, false }, nil
 	}, batches...)
@@ -118,8 +119,8 @@ func searchBatches(t *testing.T, filter *recordfilter.Filter, sp *scan.Span, bat
 
 func TestPanicOfWorkerReachesItsRequestAndReleasesItsTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		collect := func(context.Context, *recordio.Topic, int32, *scan.Entry) (keep, error) { panic("planted") }
-		s := stepOver(t, new(recordfilter.Filter), &scan.Span{Until: 1}, collect, fakeleader.TwoRecords(0, 0))
+		collect := func(context.Context, *recordclient.Topic, int32, *recordclient.Entry) (keep, error) { panic("planted") }
+		s := stepOver(t, new(recordfilter.Filter), &recordclient.Span{Until: 1}, collect, fakeleader.TwoRecords(0, 0))
 
 		p := panics.Catch(func() { s.scanOpen(t.Context()) })
 		if p == nil || !strings.HasPrefix(p.String(), "planted") {
@@ -136,7 +137,7 @@ func TestPanicOfWorkerReachesItsRequestAndReleasesItsTurn(t *testing.T) {
 func TestSearchReportsAnUndecodableBatchAndContinues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		filter, _ := recordfilter.New(recordfilter.Spec{Text: "b"}, nil)
-		sp := &scan.Span{Until: 4}
+		sp := &recordclient.Span{Until: 4}
 		s, offsets := searchBatches(t, filter, sp, fakeleader.TwoRecords(0, 1), fakeleader.TwoRecords(2, 0))
 		if !slices.Equal(offsets, []int64{3}) || sp.Next != 4 || s.search.unexamined != 2 || !errors.Is(s.Notes.Summary(), scan.ErrUnreadable) {
 			t.Errorf("matches %v, span %+v, %d unexamined, notes %v", offsets, sp, s.search.unexamined, s.Notes.Summary())
@@ -148,7 +149,7 @@ func TestSearchReportsAnUndecodableBatchAndContinues(t *testing.T) {
 func TestSearchEndsInAnOffsetGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		filter, _ := recordfilter.New(recordfilter.Spec{}, nil)
-		sp := &scan.Span{Next: 1, Until: 5}
+		sp := &recordclient.Span{Next: 1, Until: 5}
 		if _, offsets := searchBatches(t, filter, sp, fakeleader.TwoRecords(0, 0), fakeleader.TwoRecords(10, 0)); !slices.Equal(offsets, []int64{1}) || sp.Next != 5 {
 			t.Errorf("matches %v and span %+v, want offset 1 and the end of the span", offsets, sp)
 		}
@@ -166,7 +167,7 @@ func TestSearchDoesNotHoldItsBatchForASlowRegistry(t *testing.T) {
 		b := record.Append(make([]byte, batch.HeaderSize), 0, nil, fakeregistry.Payment{}.Avro())
 		batch.PutHeader(b, 1, 1)
 		batch.SetOffsetAndTerm(b, 0, 1)
-		sp, began := &scan.Span{Until: 1}, time.Now()
+		sp, began := &recordclient.Span{Until: 1}, time.Now()
 		s, _ := searchBatches(t, filter, sp, b)
 		if time.Since(began) != schemaWaitMax || sp.Next != 0 || sp.Err != errSlowRegistry || s.search.unexamined != 0 {
 			t.Errorf("after %v: span %+v, %d unexamined", time.Since(began), sp, s.search.unexamined)

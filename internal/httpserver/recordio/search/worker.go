@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/httpserver/turns"
 	"github.com/oncemq/oncemq/internal/kafka/recordfilter"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 const (
@@ -73,7 +74,7 @@ func (s *step) scanOpen(ctx context.Context) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
-	unfinished := slices.DeleteFunc(slices.Clone(s.at.open), (*scan.Span).Done)
+	unfinished := slices.DeleteFunc(slices.Clone(s.at.open), (*recordclient.Span).Done)
 	var nodes panics.Group
 	for n, led := range s.ByLeader(unfinished) {
 		w := &worker{
@@ -102,7 +103,7 @@ type worker struct {
 
 var errShortLog = errors.New("its leader has no records up to the end of the range yet")
 
-func (w *worker) run(spans []*scan.Span) {
+func (w *worker) run(spans []*recordclient.Span) {
 	s, n := w.step, w.node
 	end := n.Sweep(func() error { return w.turn.take(w.ctx) })
 	defer end()
@@ -112,11 +113,11 @@ func (w *worker) run(spans []*scan.Span) {
 		moved, err := n.Fetch(w.ctx, s.Metadata, spans, 0, w.visit)
 		w.turn.release()
 
-		stuck := !moved && !n.Halted && !slices.ContainsFunc(spans, (*scan.Span).Done)
+		stuck := !moved && !n.Halted && !slices.ContainsFunc(spans, (*recordclient.Span).Done)
 		if err == nil && stuck {
 			err = errShortLog
 		}
-		spans = slices.DeleteFunc(spans, (*scan.Span).Done)
+		spans = slices.DeleteFunc(spans, (*recordclient.Span).Done)
 		if err != nil && !errors.Is(context.Cause(w.ctx), errFull) {
 			for _, sp := range spans {
 				sp.Err = err
@@ -141,7 +142,7 @@ func (w *worker) run(spans []*scan.Span) {
 }
 
 // visit is a visitor. It checks the time only after a record, so that every fetch makes progress.
-func (w *worker) visit(sp *scan.Span, e *scan.Entry) bool {
+func (w *worker) visit(sp *recordclient.Span, e *recordclient.Entry) bool {
 	if w.node.Halted || w.ctx.Err() != nil {
 		w.node.Halted = true
 		return false
@@ -177,7 +178,7 @@ func (w *worker) checkWithinRecord() error {
 }
 
 // examine reports whether the search is done with a record.
-func (w *worker) examine(sp *scan.Span, e *scan.Entry) bool {
+func (w *worker) examine(sp *recordclient.Span, e *recordclient.Entry) bool {
 	s := w.step
 	from, to := s.at.from, s.at.to
 	if from.Kind == scan.StartTime && e.Timestamp < from.N { // an unreadable entry has its batch's newest time
@@ -228,7 +229,7 @@ var (
 )
 
 // fail passes over a record that can never be examined, and otherwise keeps the position before it.
-func (w *worker) fail(sp *scan.Span, e *scan.Entry, err error) bool {
+func (w *worker) fail(sp *recordclient.Span, e *recordclient.Entry, err error) bool {
 	switch cause := context.Cause(w.ctx); {
 	case errors.Is(cause, errFull):
 		return false

@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/recordfilter"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
+	"github.com/oncemq/oncemq/internal/recordclient"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/testutil/fakeleader"
@@ -56,7 +56,7 @@ func TestSearchGivesUpALargeRecordForOthers(t *testing.T) {
 				case "read":
 					sc := source.NewScanner(caller, false)
 					defer sc.Close()
-					err = sc.Find(t.Context(), "t", 0, 0, func(*scan.Span, *scan.Entry) bool { return false })
+					err = sc.Find(t.Context(), "t", 0, 0, func(*recordclient.Span, *recordclient.Entry) bool { return false })
 				}
 				return err
 			}
@@ -70,16 +70,16 @@ func TestSearchGivesUpALargeRecordForOthers(t *testing.T) {
 			}
 
 			filter, _ := recordfilter.New(recordfilter.Spec{Fields: []string{"a=" + strings.Repeat("1", 4000)}}, schemas)
-			sp := &scan.Span{Until: 1}
+			sp := &recordclient.Span{Until: 1}
 			se := &searcher{Query: Query{Filter: filter}, runner: NewRunner(source, 1<<20, nil), caller: caller}
-			s := se.newStep(func(context.Context, *recordio.Topic, int32, *scan.Entry) (keep, error) {
+			s := se.newStep(func(context.Context, *recordclient.Topic, int32, *recordclient.Entry) (keep, error) {
 				return nil, errors.New("no match was expected")
 			})
 			defer s.Close()
 			if err := s.begin(ctx); err != nil {
 				t.Fatal(err)
 			}
-			s.at.open = []*scan.Span{sp}
+			s.at.open = []*recordclient.Span{sp}
 			s.scanOpen(ctx)
 
 			if err := <-done; err != nil || !errors.Is(sp.Err, want) || (sp.Next == 1) != (want == nil) || se.unexamined != 0 {

@@ -20,7 +20,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/oncemq/oncemq/internal/httpserver"
+	"github.com/oncemq/oncemq/internal/httplimit"
 )
 
 //go:embed page
@@ -33,10 +33,10 @@ const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 
 	"frame-ancestors 'none'; require-trusted-types-for 'script'"
 
 // Serve serves the page for feed on l in the background, until the returned server is closed. It
-// takes ownership of l, and applies the limits of httpserver.Serve.
+// takes ownership of l, and applies the limits of httplimit.Serve.
 func Serve(l net.Listener, feed *Feed, log *slog.Logger) *http.Server {
 	addr, _ := l.Addr().(*net.TCPAddr)
-	return httpserver.Serve(l, handler(feed, addr != nil && addr.IP.IsLoopback()), httpserver.Options{Log: log, Now: feed.now})
+	return httplimit.Serve(l, handler(feed, addr != nil && addr.IP.IsLoopback()), httplimit.Options{Log: log, Now: feed.now})
 }
 
 // handler returns the routes. With localOnly it rejects requests for other host names: they come

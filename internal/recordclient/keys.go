@@ -1,8 +1,10 @@
-package recordio
+package recordclient
 
 import (
 	"iter"
 	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
@@ -32,4 +34,15 @@ func KeyInHeaders[Name string | []byte](headers iter.Seq2[Name, []byte], keys wi
 		return otherCase
 	}
 	return exact
+}
+
+// Headers returns the headers of a franz-go record for KeyInHeaders.
+func Headers(headers []kgo.RecordHeader) iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		for _, h := range headers {
+			if !yield(h.Key, h.Value) {
+				return
+			}
+		}
+	}
 }

@@ -1,4 +1,6 @@
-package httpserver
+// Package httplimit runs an HTTP server with limits on its connections and requests, so that no client
+// can make a health check fail. A node's HTTP port, the demo and --metrics-listen use it.
+package httplimit
 
 import (
 	"crypto/tls"
@@ -13,7 +15,7 @@ import (
 
 const (
 	// requestTimeout limits the time to send a request and, separately, to read the response.
-	// The console has consoleTimeout for its responses.
+	// The console sets a longer deadline for its responses.
 	requestTimeout = 10 * time.Second
 	// idleTimeout limits the time between two requests on a connection.
 	idleTimeout = 30 * time.Second

@@ -11,12 +11,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // oldKeyHeader is the header of a resent record that has its old idempotency key.
@@ -34,7 +33,7 @@ func DefaultKey(conflict *adminapi.Conflict) []byte {
 }
 
 // newRecord returns the record of a conflict with a new key, or with DefaultKey if key is nil.
-func newRecord(conflict *adminapi.Conflict, key []byte, t recordio.Topic) (*outgoing, error) {
+func newRecord(conflict *adminapi.Conflict, key []byte, t recordclient.Topic) (*outgoing, error) {
 	if err := check(conflict, key, t); err != nil {
 		return nil, err
 	}
@@ -48,13 +47,13 @@ func newRecord(conflict *adminapi.Conflict, key []byte, t recordio.Topic) (*outg
 	for _, h := range conflict.Headers {
 		name := string(h.Name)
 		isKey := name == t.Keys.Header || t.Keys.IgnoreCase && strings.EqualFold(name, t.Keys.Header)
-		if !isKey || t.Keys.By != recordio.ByHeader {
+		if !isKey || t.Keys.By != recordclient.ByHeader {
 			r.headers = append(r.headers, [2][]byte{h.Name, h.Value})
 		}
 	}
 	r.headers = append(r.headers, [2][]byte{[]byte(oldKeyHeader), conflict.IdempotencyKey})
 
-	if t.Keys.By == recordio.ByHeader {
+	if t.Keys.By == recordclient.ByHeader {
 		r.headers = append(r.headers, [2][]byte{[]byte(t.Keys.Header), key})
 	} else {
 		r.key = key
@@ -65,13 +64,13 @@ func newRecord(conflict *adminapi.Conflict, key []byte, t recordio.Topic) (*outg
 }
 
 // check returns an error if a conflict cannot be sent with a key, which may be nil.
-func check(conflict *adminapi.Conflict, key []byte, t recordio.Topic) error {
+func check(conflict *adminapi.Conflict, key []byte, t recordclient.Topic) error {
 	switch {
 	case conflict.Truncated:
 		return fmt.Errorf("%w: a super user can consume it from %s", ErrTruncated, adminclient.ConflictsTopic)
-	case t.Keys.By != recordio.ByHeader && t.Keys.By != recordio.ByKey:
-		return fmt.Errorf("%w: it has dedup.by=%s, and a resend needs dedup.by=header or key", produce.ErrKeyIgnored, t.Keys.By)
-	case key == nil && t.Keys.By == recordio.ByKey:
+	case t.Keys.By != recordclient.ByHeader && t.Keys.By != recordclient.ByKey:
+		return fmt.Errorf("%w: it has dedup.by=%s, and a resend needs dedup.by=header or key", recordclient.ErrKeyIgnored, t.Keys.By)
+	case key == nil && t.Keys.By == recordclient.ByKey:
 		return fmt.Errorf("%w: with dedup.by=key it replaces the record key, so it must be given", ErrInvalidKey)
 	case key == nil:
 		return nil

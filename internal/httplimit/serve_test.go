@@ -1,4 +1,4 @@
-package httpserver
+package httplimit_test
 
 import (
 	"bufio"
@@ -14,16 +14,21 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/httplimit"
+	"github.com/oncemq/oncemq/internal/httpserver"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
+
+// consoleTimeout is the time that the console allows for a response.
+const consoleTimeout = 30 * time.Second
 
 func withServer(t *testing.T, check func(p *memnet.Listener)) {
 	synctest.Test(t, func(t *testing.T) {
 		p := memnet.NewListener()
-		console := &Console{Access: Access{AllowAnonymous: true}}
-		console.Open(ConsoleNode{Page: naming("page"), API: http.HandlerFunc(longPoll)})
-		server := Serve(p, console.Mount(Handler(func() error { return nil }, NewMetrics("1.2.3", "abc"), true), time.Now),
-			Options{Connections: connectionsMin, Log: slog.New(slog.DiscardHandler), Now: time.Now})
+		console := &httpserver.Console{Access: httpserver.Access{AllowAnonymous: true}}
+		console.Open(httpserver.ConsoleNode{Page: http.NotFoundHandler(), API: http.HandlerFunc(longPoll)})
+		server := httplimit.Serve(p, console.Mount(httpserver.Handler(func() error { return nil }, httpserver.NewMetrics("1.2.3", "abc"), true), time.Now),
+			httplimit.Options{Connections: httplimit.ConnectionsMin, Log: slog.New(slog.DiscardHandler), Now: time.Now})
 		check(p)
 		if err := server.Close(); err != nil {
 			t.Error(err)
@@ -35,7 +40,7 @@ func withServer(t *testing.T, check func(p *memnet.Listener)) {
 func longPoll(w http.ResponseWriter, r *http.Request) {
 	wait := consoleTimeout - time.Second
 	if r.URL.Path == "/v1/quick" {
-		wait = turnoverMax / 2
+		wait = httplimit.TurnoverMax / 2
 	}
 	select {
 	case <-time.After(wait):
@@ -89,15 +94,15 @@ func TestFloodsDoNotBlockProbes(t *testing.T) {
 			getReadyz(t, scraper)
 			sendGet(t, poll, "/v1/poll")
 			var flood []net.Conn
-			for range connectionsMin + 20 {
+			for range httplimit.ConnectionsMin + 20 {
 				c := p.Dial()
 				if flood = append(flood, c); text != "" {
 					_, _ = io.WriteString(c, text)
 				}
 				synctest.Wait()
 			}
-			if probe, scrape := getReadyz(t, p.Dial()), getReadyz(t, scraper); probe != 200 || scrape != 200 || time.Since(start) > evictAfter {
-				t.Errorf("statuses %d and %d after %v, want 200 within %v", probe, scrape, time.Since(start), evictAfter)
+			if probe, scrape := getReadyz(t, p.Dial()), getReadyz(t, scraper); probe != 200 || scrape != 200 || time.Since(start) > httplimit.EvictAfter {
+				t.Errorf("statuses %d and %d after %v, want 200 within %v", probe, scrape, time.Since(start), httplimit.EvictAfter)
 			}
 			mustCloseWithin(t, flood[0], 0)
 			if status := readStatus(t, poll); status != http.StatusOK {
@@ -109,15 +114,15 @@ func TestFloodsDoNotBlockProbes(t *testing.T) {
 
 // Far more callers than the server has places connect, and only then send their requests.
 func TestEveryCallerGetsAResponse(t *testing.T) {
-	const all = 4 * connectionsMin
-	for path, served := range map[string]int32{"/readyz": all, "/v1/quick": all, "/v1/poll": connectionsMin / 4 * 3} {
+	const all = 4 * httplimit.ConnectionsMin
+	for path, served := range map[string]int32{"/readyz": all, "/v1/quick": all, "/v1/poll": httplimit.ConnectionsMin / 4 * 3} {
 		withServer(t, func(p *memnet.Listener) {
 			var callers sync.WaitGroup
 			var ok atomic.Int32
 			for range all {
 				callers.Go(func() {
 					c := p.Dial()
-					<-time.After(evictAfter / 2)
+					<-time.After(httplimit.EvictAfter / 2)
 					if sendGet(t, c, path); readStatus(t, c) == http.StatusOK {
 						ok.Add(1)
 					}
@@ -126,7 +131,7 @@ func TestEveryCallerGetsAResponse(t *testing.T) {
 			<-time.After(consoleTimeout / 2)
 			start := time.Now()
 			probe := getReadyz(t, p.Dial())
-			if took := time.Since(start); took > evictAfter {
+			if took := time.Since(start); took > httplimit.EvictAfter {
 				t.Errorf("%s: a probe took %v", path, took)
 			}
 			if callers.Wait(); probe != http.StatusOK || ok.Load() != served {
@@ -139,7 +144,7 @@ func TestEveryCallerGetsAResponse(t *testing.T) {
 func TestHeaderLinesAreLimited(t *testing.T) {
 	const start = "GET /readyz HTTP/1.1\r\nHost: h\r\n"
 	var lines string
-	for i := range headerLinesMax + 1 {
+	for i := range httplimit.HeaderLinesMax + 1 {
 		lines += fmt.Sprintf("%d:\n", i)
 	}
 	for text, want := range map[string]int{
@@ -158,16 +163,16 @@ func TestIdleAndSlowConnectionsTimeOut(t *testing.T) {
 	withServer(t, func(p *memnet.Listener) {
 		idle := p.Dial()
 		getReadyz(t, idle)
-		mustCloseWithin(t, idle, idleTimeout)
-		mustCloseWithin(t, p.Dial(), requestTimeout)
+		mustCloseWithin(t, idle, httplimit.IdleTimeout)
+		mustCloseWithin(t, p.Dial(), httplimit.RequestTimeout)
 		slow := p.Dial()
 		for range 3 { // trickling bytes does not extend the timeout
-			<-time.After(requestTimeout / 4)
+			<-time.After(httplimit.RequestTimeout / 4)
 			if _, err := io.WriteString(slow, "G"); err != nil {
 				t.Fatal(err)
 			}
 		}
-		mustCloseWithin(t, slow, requestTimeout/4)
+		mustCloseWithin(t, slow, httplimit.RequestTimeout/4)
 	})
 }
 
@@ -176,7 +181,7 @@ func TestOversizedHeaderIsRejected(t *testing.T) {
 		c := p.Dial()
 		go func() {
 			// The server stops reading partway and closes the connection.
-			_, _ = io.WriteString(c, "GET /readyz HTTP/1.1\r\nHost: h\r\nX: "+strings.Repeat("x", 2*headerBytesMax)+"\r\n\r\n")
+			_, _ = io.WriteString(c, "GET /readyz HTTP/1.1\r\nHost: h\r\nX: "+strings.Repeat("x", 2*httplimit.HeaderBytesMax)+"\r\n\r\n")
 		}()
 		response, err := http.ReadResponse(bufio.NewReader(c), nil)
 		if err != nil || response.StatusCode != http.StatusRequestHeaderFieldsTooLarge {

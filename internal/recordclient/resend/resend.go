@@ -21,19 +21,25 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/keylookup"
+	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
-// timeout limits the retries of each step. It covers a failover.
-const timeout = 10 * time.Second
+const (
+	// timeout limits the retries of each step. It covers a failover.
+	timeout = 10 * time.Second
+	// attemptTimeout limits one request, so that a frozen leader's successor is asked in time.
+	attemptTimeout = 4 * time.Second
+)
 
-// Errors of Sender.Send, besides those of packages recordio, produce, keylookup and adminclient.
-// Only produce.ErrOutcomeUnknown means that the record may be stored.
+// Errors of Sender.Send, besides those of packages recordclient, keylookup and adminclient.
+// Only recordclient.ErrOutcomeUnknown means that the record may be stored.
 var (
 	ErrInvalidKey    = errors.New("invalid new idempotency key")
 	ErrTruncated     = errors.New("the conflict is too large to be read whole")
@@ -45,9 +51,8 @@ var (
 // Sender resends conflicts.
 type Sender struct {
 	Client *adminclient.Client
-	// Visit passes the record key and value at a place to visit. It returns nil without calling visit
-	// if the topic no longer has that record.
-	Visit func(ctx context.Context, t recordio.Topic, at adminapi.RecordLocation, visit func(key, value []byte)) error
+	// Fetch is as in recordclient.Log.
+	Fetch recordclient.FetchFunc
 	// Yield ends the retries when it returns true, because others need the client.
 	Yield func() bool
 	Now   func() time.Time
@@ -67,7 +72,7 @@ type Request struct {
 
 // Result says where the record is. Duplicate means that an earlier attempt has stored it.
 type Result struct {
-	produce.Stored
+	recordclient.Stored
 	IdempotencyKey recordjson.Bytes `json:"idempotency_key"`
 	Warnings       []string         `json:"warnings,omitempty"`
 }
@@ -81,7 +86,7 @@ func (s *Sender) Send(ctx context.Context, r Request) (Result, error) {
 		return Result{}, err
 	}
 	if r.TopicID != "" && r.TopicID != adminclient.FormatTopicID(t.ID) {
-		return Result{}, recordio.ErrRecreated
+		return Result{}, recordclient.ErrRecreated
 	}
 
 	conflict, err := s.Client.Conflict(ctx, r.Topic, r.Position, s.Yield)
@@ -122,16 +127,22 @@ func (s *Sender) Send(ctx context.Context, r Request) (Result, error) {
 	return result, err
 }
 
-func (s *Sender) lookUp(ctx context.Context, name string) (recordio.Topic, error) {
+func (s *Sender) lookUp(ctx context.Context, name string) (recordclient.Topic, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return recordio.LookUp(ctx, s.Client.Kafka, name, true)
+	return recordclient.LookUp(ctx, s.Client.Kafka, name, true)
+}
+
+// open returns the log of a topic.
+func (s *Sender) open(t recordclient.Topic) *recordclient.Log {
+	client := adminclient.New(s.Client.Kafka, adminclient.Timeouts{Request: attemptTimeout, Retry: timeout})
+	return &recordclient.Log{Topic: t, Client: client, Now: s.Now, Fetch: s.Fetch, Yield: s.Yield}
 }
 
 // checkNotStored returns ErrAlreadyStored if the topic has the conflict's own payload under the old
 // key. That happens if the original was in flight and then failed, or if its key has expired and
 // the producer has sent the record again. certain is false if the record to compare with is gone.
-func (s *Sender) checkNotStored(ctx context.Context, t recordio.Topic, conflict *adminapi.Conflict) (certain bool, err error) {
+func (s *Sender) checkNotStored(ctx context.Context, t recordclient.Topic, conflict *adminapi.Conflict) (certain bool, err error) {
 	if keylookup.CheckKey(conflict.IdempotencyKey) != nil { // too long for a lookup
 		return conflict.Original != nil, nil
 	}
@@ -147,11 +158,7 @@ func (s *Sender) checkNotStored(ctx context.Context, t recordio.Topic, conflict 
 			continue
 		}
 
-		var read, same bool
-		err := s.Visit(ctx, t, at, func(key, value []byte) {
-			read = true
-			same = equal(key, conflict.Key) && equal(value, conflict.Value)
-		})
+		read, same, err := s.compare(ctx, t, at, conflict)
 		if err != nil {
 			return false, fmt.Errorf("read the record with the old idempotency key: %w", err)
 		}
@@ -161,6 +168,28 @@ func (s *Sender) checkNotStored(ctx context.Context, t recordio.Topic, conflict 
 		certain = certain && read
 	}
 	return certain, nil
+}
+
+// compare reports whether the record at a place has the conflict's payload. read is false if that
+// record is gone, or cannot be decoded.
+func (s *Sender) compare(ctx context.Context, t recordclient.Topic, at adminapi.RecordLocation, conflict *adminapi.Conflict) (read, same bool, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	span := recordclient.Span{Partition: at.Partition, Next: at.Offset, Until: at.Offset + 1}
+	err := s.open(t).Read(ctx, &span, func(r *record.Record) bool {
+		read = true
+		same = equal(r.Key, conflict.Key) && equal(r.Value, conflict.Value)
+		return false
+	})
+
+	switch {
+	case err == nil, span.Unreadable != nil, errors.Is(err, kerr.OffsetOutOfRange):
+		return read, same, nil
+	case recordclient.IsFinal(err):
+		return false, false, err
+	}
+	return false, false, adminclient.WithMessage(kerr.LeaderNotAvailable, adminclient.Simplify(err).Error())
 }
 
 // equal is bytes.Equal, except that null differs from empty.

@@ -1,4 +1,4 @@
-package httpserver
+package httplimit
 
 import (
 	"bytes"
@@ -13,7 +13,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/panics"
-	"github.com/oncemq/oncemq/internal/httpserver/api"
 )
 
 var errHeaderLines = errors.New("too many header lines")
@@ -34,7 +33,7 @@ type limitConn struct {
 	crowd   crowd
 	member  *list.Element // in its crowd, or nil
 	since   time.Time     // of joining the crowd
-	owner   *api.Owner    // of the admitted request, or nil
+	owner   *string       // of the admitted request, or nil
 	running bool          // that request does not wait
 	wake    chan struct{} // closed when a waiting request starts
 	dropped bool

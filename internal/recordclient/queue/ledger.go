@@ -79,6 +79,6 @@ func (l *ledger) judge(letter *Letter) {
 		letter.Problem = ""
 	case letter.Status == Failed && letter.Time < l.certainFrom:
 		letter.Status = Uncertain
-		letter.Problem = fmt.Sprintf("it may have been retried already, because records of %s have been deleted", l.log.name)
+		letter.Problem = fmt.Sprintf("it may have been retried already, because records of %s have been deleted", l.log.Name)
 	}
 }

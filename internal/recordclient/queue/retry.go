@@ -4,16 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"iter"
 	"maps"
 	"slices"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/humanize"
@@ -21,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 const (
@@ -104,8 +101,7 @@ type retrier struct {
 	letters *topicLog
 	// retried is nil in a dry run without a retry topic.
 	retried *ledger
-	// keys and limit are what the retry topic demands of a batch.
-	keys  wire.KeySource
+	// limit is what the retry topic allows a batch, in bytes.
 	limit int
 
 	// trusted has the topics whose records are retried without their positions.
@@ -219,7 +215,7 @@ func (r *retrier) openRetries(ctx context.Context, g group) error {
 	if err != nil {
 		return err
 	}
-	r.keys = wire.KeySource{By: v.Keys.Source(), Header: v.Keys.Header, IgnoreCase: v.Keys.IgnoreCase, Outcomes: true}
+	r.retried.log.Keys = wire.KeySource{By: v.Keys.Source(), Header: v.Keys.Header, IgnoreCase: v.Keys.IgnoreCase}
 	r.limit = min(batchBytes, v.MessageBytes/2)
 
 	if g.effective[resetSetting] != "earliest" {
@@ -241,7 +237,7 @@ func (r *retrier) openRetries(ctx context.Context, g group) error {
 
 func (r *retrier) retryAll(ctx context.Context) error {
 	// The ends are fixed first, so that a record that fails again at once is not retried in a loop.
-	spans := make([]Span, r.letters.partitions())
+	spans := make([]recordclient.Span, r.letters.partitions())
 	for i := range spans {
 		var err error
 		if spans[i], err = r.letters.span(ctx, int32(i)); err != nil {
@@ -258,7 +254,7 @@ func (r *retrier) retryAll(ctx context.Context) error {
 	}
 
 	if r.foreign > 0 {
-		r.warnf("left out %s in %s that the group has not written", humanize.Count(r.foreign, "record"), r.letters.name)
+		r.warnf("left out %s in %s that the group has not written", humanize.Count(r.foreign, "record"), r.letters.Name)
 	}
 	if r.unselected > 0 {
 		r.warnf("left out %s from other topics", humanize.Count(r.unselected, "dead letter"))
@@ -275,18 +271,19 @@ func (r *retrier) retryOne(ctx context.Context, at Position) error {
 		if err != nil {
 			return err
 		}
-		if n, err := r.retryBatch(ctx, all.only(at.Offset)); err != nil || n > 0 {
+		one := recordclient.Span{Partition: at.Partition, Next: max(at.Offset, all.Next), Until: min(at.Offset+1, all.Until)}
+		if n, err := r.retryBatch(ctx, &one); err != nil || n > 0 {
 			return err
 		}
 	}
 
-	r.report(Letter{Position: at.String(), Status: NotFound, Problem: fmt.Sprintf("%s has no record at this position", r.letters.name)})
+	r.report(Letter{Position: at.String(), Status: NotFound, Problem: fmt.Sprintf("%s has no record at this position", r.letters.Name)})
 	return nil
 }
 
 // retryBatch retries as many of the first dead letters of a span as fit one batch. It returns how many
 // it has reported.
-func (r *retrier) retryBatch(ctx context.Context, span *Span) (int, error) {
+func (r *retrier) retryBatch(ctx context.Context, span *recordclient.Span) (int, error) {
 	all, err := r.readBatch(ctx, span)
 	if err != nil || len(all) == 0 {
 		return 0, err
@@ -334,7 +331,7 @@ func (r *retrier) judge(l *Letter) {
 	}
 }
 
-func (r *retrier) readBatch(ctx context.Context, span *Span) (all []*outgoing, err error) {
+func (r *retrier) readBatch(ctx context.Context, span *recordclient.Span) (all []*outgoing, err error) {
 	size := 0
 	err = r.letters.read(ctx, span, func(stored *record.Record) bool {
 		letter, headers := parseLetter(r.Group, span.Partition, stored)
@@ -376,24 +373,18 @@ func (r *retrier) send(ctx context.Context, due []*outgoing) error {
 	encoded := r.encode(due)
 	retries := r.retried.log
 
-	// The batch needs no producer ID, because its idempotency keys make another attempt safe.
-	var outcomes wire.Outcomes
-	attempts := 0
-	err := retries.ask(ctx, retryPartition, func(ctx context.Context, topic kadm.TopicDetail) (err error) {
-		attempts++
-		outcomes, err = r.produce(ctx, topic, encoded)
-		return err
-	})
+	ack, attempts, err := retries.Store(ctx, retryPartition, encoded)
 	if errors.Is(err, kerr.MessageTooLarge) && len(due) == 1 {
 		due[0].Status = TooLarge
-		due[0].Problem = fmt.Sprintf("its %d bytes exceed the max.message.bytes of %s", len(encoded), retries.name)
+		due[0].Problem = fmt.Sprintf("its %d bytes exceed the max.message.bytes of %s", len(encoded), retries.Name)
 		return nil
 	}
 	if err != nil {
-		return topicError(err, "write", retries.name, "write to")
+		return topicError(err, "write", retries.Name, "write to")
 	}
 
 	// The topic drops a record for its key alone, so only the ledger shows that a retry is there.
+	outcomes := wire.OutcomesOf(ack)
 	if len(outcomes) > 0 {
 		if err := r.retried.update(ctx); err != nil {
 			return err
@@ -404,10 +395,10 @@ func (r *retrier) send(ctx context.Context, due []*outgoing) error {
 		switch outcome := outcomes.Of(i); {
 		case outcome == wire.OutcomeConflict:
 			o.Status = Uncertain
-			o.Problem = fmt.Sprintf("%s has another record under the ID of this dead letter", retries.name)
+			o.Problem = fmt.Sprintf("%s has another record under the ID of this dead letter", retries.Name)
 		case outcome != wire.OutcomeStored && !r.retried.ids[o.id]:
 			o.Status = Uncertain
-			o.Problem = fmt.Sprintf("%s has dropped it as a duplicate of a deleted record", retries.name)
+			o.Problem = fmt.Sprintf("%s has dropped it as a duplicate of a deleted record", retries.Name)
 		default:
 			// A duplicate of a repeated request is from the attempt whose response was lost.
 			o.Sent = outcome == wire.OutcomeStored || attempts > 1
@@ -443,33 +434,4 @@ func (r *retrier) encode(due []*outgoing) []byte {
 	copy(packed, plain[:batch.HeaderSize])
 	batch.SetCodec(packed, codecZstd)
 	return packed
-}
-
-// produce sends a batch once. The partition rejects it if it no longer reads the IDs.
-func (r *retrier) produce(ctx context.Context, topic kadm.TopicDetail, encoded []byte) (wire.Outcomes, error) {
-	req := kmsg.NewPtrProduceRequest()
-	req.Acks = -1
-	req.Topics = []kmsg.ProduceRequestTopic{{
-		Topic:      topic.Topic,
-		TopicID:    topic.ID,
-		Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: retryPartition, Records: encoded}},
-	}}
-	wire.RequireKeySource(req, r.keys)
-
-	resp, err := req.RequestWith(ctx, r.leaderOf(topic, retryPartition))
-
-	// franz-go takes a new connection that ends for a wrong setup, which no retry would fix. But writes
-	// have a connection of their own, and the reads have shown that the setup is right.
-	if _, closed := errors.AsType[*kgo.ErrFirstReadEOF](err); closed {
-		return nil, io.EOF
-	}
-	if err != nil {
-		return nil, err
-	}
-	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return nil, adminclient.ErrMissingResult
-	}
-
-	result := &resp.Topics[0].Partitions[0]
-	return wire.OutcomesOf(result), adminclient.ResponseError(result.ErrorCode, result.ErrorMessage)
 }

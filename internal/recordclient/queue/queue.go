@@ -30,6 +30,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // Queue is a share group with its topics. It is not safe for concurrent use.
@@ -37,7 +38,7 @@ type Queue struct {
 	Client *adminclient.Client
 	Group  string
 	// Fetch reads records. If it is nil, Client does, without a limit on memory.
-	Fetch FetchFunc
+	Fetch recordclient.FetchFunc
 	Now   func() time.Time
 
 	// Warnings collects what the operations could not check, or found unsafe.
@@ -55,18 +56,8 @@ var (
 	ErrUnsuitable = errors.New("unsuitable for a queue")
 )
 
-// kindError is an error of a kind, with a text of its own.
-type kindError struct {
-	kind error
-	text string
-}
-
-func (e kindError) Error() string { return e.text }
-
-func (e kindError) Unwrap() error { return e.kind }
-
 func errorOf(kind error, format string, args ...any) error {
-	return kindError{kind: kind, text: fmt.Sprintf(format, args...)}
+	return adminclient.WithMessage(kind, fmt.Sprintf(format, args...))
 }
 
 // DeniedError names the right that the caller lacks. It wraps Kafka's error.
@@ -90,6 +81,8 @@ func topicError(err error, operation, topic, doing string) error {
 		return nil
 	case errors.Is(err, kerr.TopicAuthorizationFailed):
 		return &DeniedError{Operation: operation, Resource: "topic", Name: topic, code: kerr.TopicAuthorizationFailed}
+	case errors.Is(err, recordclient.ErrNoTopic), errors.Is(err, recordclient.ErrRecreated), errors.Is(err, recordclient.ErrKeysChanged):
+		err = errorOf(ErrUnsuitable, "%v", err)
 	}
 	return fmt.Errorf("%s topic %s: %w", doing, topic, adminclient.Simplify(err))
 }

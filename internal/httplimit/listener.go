@@ -1,4 +1,4 @@
-package httpserver
+package httplimit
 
 import (
 	"cmp"
@@ -14,7 +14,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/sharedlimit"
-	"github.com/oncemq/oncemq/internal/httpserver/api"
 	"github.com/oncemq/oncemq/internal/security"
 )
 
@@ -45,7 +44,7 @@ type limitListener struct {
 
 	mu       sync.Mutex
 	crowds   map[crowd]*list.List // of *limitConn, in the order of their last progress
-	requests map[api.Owner]int    // the running ones
+	requests map[string]int       // the running ones
 	running  int
 	waiting  []*limitConn // in arrival order
 	turnover time.Time    // when starts last reached half of the places
@@ -64,7 +63,7 @@ func newLimitListener(inner net.Listener, o Options) *limitListener {
 	limit := min(max(cmp.Or(o.Connections, connectionsMax), connectionsMin), connectionsMax)
 	l := &limitListener{
 		Listener: inner, options: o, places: make(chan struct{}, limit),
-		crowds: make(map[crowd]*list.List), requests: make(map[api.Owner]int),
+		crowds: make(map[crowd]*list.List), requests: make(map[string]int),
 	}
 	l.closed, l.stop = context.WithCancel(context.Background())
 	return l
@@ -216,9 +215,9 @@ func withConn(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, conn)
 }
 
-// holdConnection waits until a request may run, and keeps its connection open until the response is
-// written. If it returns false, the request must not run.
-func holdConnection(ctx context.Context, owner api.Owner) bool {
+// Hold waits until a request may run, and keeps its connection open until the response is written.
+// owner names the callers that share one allowance. If it returns false, the request must not run.
+func Hold(ctx context.Context, owner string) bool {
 	c, ok := ctx.Value(connKey{}).(*limitConn)
 	if !ok || c.listener.hold(c, owner) {
 		return true
@@ -229,19 +228,19 @@ func holdConnection(ctx context.Context, owner api.Owner) bool {
 	return false
 }
 
-func (l *limitListener) rejection(claimant api.Owner) sharedlimit.Event {
+func (l *limitListener) rejection(claimant string) sharedlimit.Event {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	var running sharedlimit.Ledger[string]
 	for owner, requests := range l.requests {
-		running.Add(owner.String(), int64(requests))
+		running.Add(owner, int64(requests))
 	}
-	return running.Rejection(sharedlimit.HTTPRequests, claimant.String())
+	return running.Rejection(sharedlimit.HTTPRequests, claimant)
 }
 
-// hold is holdConnection for a connection of l.
-func (l *limitListener) hold(c *limitConn, owner api.Owner) bool {
+// hold is Hold for a connection of l.
+func (l *limitListener) hold(c *limitConn, owner string) bool {
 	const browserRequests = 6
 	l.mu.Lock()
 	defer l.mu.Unlock()

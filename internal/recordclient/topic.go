@@ -1,11 +1,11 @@
-package recordio
+package recordclient
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -14,15 +14,30 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
-// RetryPause is the time between two attempts at a partition without a working leader.
-const RetryPause = 100 * time.Millisecond
-
 // Topic is a topic's metadata at one time.
 type Topic struct {
 	Name    string
 	ID      [16]byte
 	Leaders []int32 // by partition; -1 without a leader
 	Keys    wire.KeySource
+}
+
+// TopicOf returns a topic without its Keys, which the detail lacks.
+func TopicOf(detail kadm.TopicDetail) Topic {
+	t := Topic{Name: detail.Topic, ID: detail.ID, Leaders: make([]int32, len(detail.Partitions))}
+	for i := range t.Leaders {
+		t.Leaders[i] = detail.Partitions[int32(i)].Leader
+	}
+	return t
+}
+
+// Detail is the inverse of TopicOf.
+func (t *Topic) Detail() kadm.TopicDetail {
+	detail := kadm.TopicDetail{Topic: t.Name, ID: t.ID, Partitions: make(kadm.PartitionDetails)}
+	for i, leader := range t.Leaders {
+		detail.Partitions[int32(i)] = kadm.PartitionDetail{Topic: t.Name, Partition: int32(i), Leader: leader}
+	}
+	return detail
 }
 
 // LookUp asks a node for a topic's metadata, and never creates the topic. With confirmed, the
@@ -40,7 +55,7 @@ func LookUp(ctx context.Context, node kmsg.Requestor, name string, confirmed boo
 	case resp.Topics[0].ErrorCode == kerr.UnknownTopicOrPartition.Code:
 		err = ErrNoTopic
 	case resp.Topics[0].ErrorCode == kerr.LeaderNotAvailable.Code:
-		err = Reject(kerr.BrokerNotAvailable, "this node cannot confirm that its metadata is current")
+		err = adminclient.WithMessage(kerr.BrokerNotAvailable, "this node cannot confirm that its metadata is current")
 	default:
 		err = kerr.ErrorForCode(resp.Topics[0].ErrorCode)
 	}
@@ -69,21 +84,6 @@ var (
 	ErrRecreated = errors.New("the topic was deleted and created again")
 )
 
-// Rejection is a Kafka error with a more specific message.
-type Rejection struct {
-	code    error
-	message string
-}
-
-// Reject returns a *Rejection that wraps code.
-func Reject(code error, message string) error { return &Rejection{code: code, message: message} }
-
-// Error returns the message.
-func (r *Rejection) Error() string { return r.message }
-
-// Unwrap returns the Kafka error.
-func (r *Rejection) Unwrap() error { return r.code }
-
 // CheckPartition returns an error that wraps ErrNoPartition if partition is beyond the last one.
 func (t *Topic) CheckPartition(partition int32) error {
 	if int(partition) >= len(t.Leaders) {
@@ -92,7 +92,6 @@ func (t *Topic) CheckPartition(partition int32) error {
 	return nil
 }
 
-// Pause waits for RetryPause, and returns false if ctx ends first.
-func Pause(ctx context.Context) bool {
-	return delay.Sleep(ctx, RetryPause)
-}
+// Pause waits between two attempts at a partition without a working leader. It returns false if ctx
+// ends first.
+func Pause(ctx context.Context) bool { return delay.Sleep(ctx, adminclient.RetryInterval) }

@@ -6,14 +6,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/keylookup"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // prepareRepeat makes sure that the topic would recognize an earlier resend of rec. Without force,
 // it fails if it cannot.
-func (s *Sender) prepareRepeat(ctx context.Context, t recordio.Topic, conflict *adminapi.Conflict, rec *outgoing, force bool) error {
+func (s *Sender) prepareRepeat(ctx context.Context, t recordclient.Topic, conflict *adminapi.Conflict, rec *outgoing, force bool) error {
 	found, err := keylookup.FindOrYield(ctx, s.Client.Kafka, t.Name, rec.idempotencyKey, s.Yield)
 	if err != nil && !force {
 		return fmt.Errorf("look up the new idempotency key: %w", err)
@@ -24,7 +24,7 @@ func (s *Sender) prepareRepeat(ctx context.Context, t recordio.Topic, conflict *
 	// With dedup.scope=partition, only the partition that holds the key drops the repeat. A record key
 	// selects another one once partitions are added. With dedup.by=header the partition never changes,
 	// so a holder elsewhere is another record.
-	if t.Keys.By == recordio.ByKey && len(found.Holders) > 0 && !slices.ContainsFunc(found.Holders, own) {
+	if t.Keys.By == recordclient.ByKey && len(found.Holders) > 0 && !slices.ContainsFunc(found.Holders, own) {
 		rec.partition = found.Holders[0].Partition
 	}
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 // windowsMax limits the reads of a page, which other groups' dead letters can leave short.
@@ -77,7 +78,7 @@ func (q *Queue) addWindow(ctx context.Context, letters *topicLog, page *Page, be
 
 	var found []Letter
 	var offsets []int64
-	err = letters.read(ctx, &Span{Partition: before.Partition, Next: first, Until: until}, func(r *record.Record) bool {
+	err = letters.read(ctx, &recordclient.Span{Partition: before.Partition, Next: first, Until: until}, func(r *record.Record) bool {
 		if letter, _ := parseLetter(q.Group, before.Partition, r); letter.Status != NotFound {
 			found = append(found, letter)
 			offsets = append(offsets, int64(r.Offset))
