@@ -28,7 +28,7 @@ func Request[Response kmsg.Response](ctx context.Context, node kmsg.Requestor, r
 		}
 
 		advice := ": upgrade all nodes, then run `oncemq cluster finalize`"
-		if kversion.FromApiVersionsResponse(offered).HasKey(int16(kmsg.EndTxn)) { // so it is no old release of OnceMQ
+		if kversion.FromApiVersionsResponse(offered).HasKey(int16(kmsg.EndTxn)) { // so no upgrade of OnceMQ would help
 			advice = ""
 		}
 		return resp, fmt.Errorf("the broker does not support %s%s", kmsg.NameForKey(req.Key()), advice)

@@ -63,9 +63,9 @@ const (
 	adminSoftwareVersion = "1"
 )
 
-// The errors of Call for a broker without OnceMQ's own API.
+// The errors for a broker that lacks OnceMQ's own API, or a part of it.
 var (
-	ErrOldRelease = errors.New("the broker runs OnceMQ 0.1.0, which does not support this command: upgrade all nodes, then run `oncemq cluster finalize`")
+	ErrOldRelease = errors.New("the broker runs a release of OnceMQ that is too old for this client: upgrade all nodes")
 	ErrNotOnceMQ  = errors.New("the broker is not OnceMQ: use Kafka's tools, such as kafka-reassign-partitions and kafka-metadata-quorum")
 )
 
@@ -132,7 +132,7 @@ func explainUnsupported(ctx context.Context, node *kgo.Broker, cause error) erro
 	switch versions := kversion.FromApiVersionsResponse(resp); {
 	case versions.HasKey(int16(wire.KeyAdmin)):
 		return cause
-	case versions.HasKey(int16(kmsg.EndTxn)): // releases without the admin API had no transactions
+	case versions.HasKey(int16(kmsg.EndTxn)): // every OnceMQ with transactions has the admin API
 		return ErrNotOnceMQ
 	}
 	return ErrOldRelease

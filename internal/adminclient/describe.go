@@ -36,7 +36,7 @@ type Topic struct {
 	KeyScope string `json:"dedup_scope,omitempty"`
 	// Mirror is present if the topic is a mirror, which is read-only until it is promoted.
 	Mirror *MirrorStatus `json:"mirror,omitempty"`
-	// Promotion is present if the topic was a mirror, unless a node of release 0.4.0 has promoted it.
+	// Promotion is present if the topic was a mirror, and remembers its promotion.
 	Promotion *Promotion `json:"promotion,omitempty"`
 	// Handover is present if a planned promotion on another cluster has made the topic read-only.
 	Handover   *Handover   `json:"handover,omitempty"`

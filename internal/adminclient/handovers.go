@@ -25,7 +25,7 @@ type Handover struct {
 func (c *Client) Handovers(ctx context.Context, topic string) ([]adminapi.Handover, error) {
 	list, err := ReadAnyNode(ctx, c, adminapi.DescribeHandovers, adminapi.DescribeMirrorsArguments{Topic: topic})
 	rejected, _ := errors.AsType[RejectedError](err)
-	if errors.Is(err, ErrNotOnceMQ) || errors.Is(err, ErrOldRelease) || rejected.HasCode(kerr.UnsupportedVersion) {
+	if errors.Is(err, ErrNotOnceMQ) || rejected.HasCode(kerr.UnsupportedVersion) {
 		return nil, ErrNoHandovers
 	}
 	return list, err
@@ -36,11 +36,7 @@ func (c *Client) KnownHandovers(ctx context.Context, topics ...string) (map[stri
 	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Leader)
 	defer cancel()
 
-	var only string
-	if len(topics) == 1 {
-		only = topics[0]
-	}
-	list, err := c.Handovers(ctx, only)
+	list, err := c.Handovers(ctx, onlyTopic(topics))
 	if err != nil && !errors.Is(err, ErrNoHandovers) {
 		return nil, fmt.Errorf("find out which topics are handed over: %w", Simplify(err))
 	}

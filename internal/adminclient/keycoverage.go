@@ -15,8 +15,7 @@ import (
 
 // KeyCoverage says which records of each partition have their idempotency keys, and counts the keys
 // from the partition's offset in from on. With learn, which only a mirror's copier may set, the
-// partitions also start to learn those keys. A result is nil if its leader is Kafka or a release up to
-// 0.4.0.
+// partitions also start to learn those keys. The leaders must be OnceMQ.
 func (l *Leaders) KeyCoverage(ctx context.Context, from map[TopicPartition]batch.Offset, learn bool) Results[TopicPartition, *wire.KeyCoverage] {
 	type results = Results[TopicPartition, *wire.KeyCoverage]
 
@@ -43,7 +42,11 @@ func (l *Leaders) KeyCoverage(ctx context.Context, from map[TopicPartition]batch
 		got := make(results, len(page))
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
-				got[TopicPartition{t.Topic, p.Partition}] = Result[*wire.KeyCoverage]{wire.KeyCoverageOf(&p), kerr.ErrorForCode(p.ErrorCode)}
+				r := Result[*wire.KeyCoverage]{wire.KeyCoverageOf(&p), kerr.ErrorForCode(p.ErrorCode)}
+				if r.Err == nil && r.Value == nil {
+					r.Err = ErrOldRelease
+				}
+				got[TopicPartition{t.Topic, p.Partition}] = r
 			}
 		}
 		return got, nil
@@ -57,7 +60,7 @@ type KeysAtEnd struct {
 	Keys *wire.KeyStats
 }
 
-// KeysAtEnds returns the KeysAtEnd of each partition, which every release with keys reports.
+// KeysAtEnds returns the KeysAtEnd of each partition. Kafka knows this request too.
 func (l *Leaders) KeysAtEnds(ctx context.Context, partitions []TopicPartition) Results[TopicPartition, KeysAtEnd] {
 	return listOffsets(ctx, l, partitions, LogEnd, wire.RequestKeyStats, func(p *kmsg.ListOffsetsResponseTopicPartition) KeysAtEnd {
 		return KeysAtEnd{End: batch.Offset(p.Offset), Keys: wire.KeyStatsOf(p)}

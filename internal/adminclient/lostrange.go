@@ -17,8 +17,7 @@ import (
 // Removed says which records a partition no longer has, and why.
 type Removed struct {
 	LogStart batch.Offset
-	// Lost covers the offsets that an operator has given up. It is empty for Apache Kafka, and before
-	// cluster version 5.
+	// Lost covers the offsets that an operator has given up. It is empty for Apache Kafka.
 	Lost lostrange.Range
 }
 

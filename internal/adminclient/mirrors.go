@@ -37,11 +37,14 @@ type Checkpoint struct {
 }
 
 // Mirrors returns the mirrors that the client may describe, ordered by name, or only the one named
-// topic if that is not empty. Apache Kafka and older releases have none. The client needs Options.
+// topic if that is not empty. Apache Kafka has none. The client needs Options.
 func (c *Client) Mirrors(ctx context.Context, topic string) ([]Mirror, error) {
-	described, err := c.describeMirrors(ctx, topic)
-	if err != nil || len(described) == 0 {
-		return nil, err
+	described, err := ReadAnyNode(ctx, c, adminapi.DescribeMirrors, adminapi.DescribeMirrorsArguments{Topic: topic})
+	if err != nil && !errors.Is(err, ErrNotOnceMQ) {
+		return nil, fmt.Errorf("find out which topics are mirrors: %w", Simplify(err))
+	}
+	if len(described) == 0 {
+		return nil, nil
 	}
 
 	committed, offsetsErr := c.OffsetsOf(ctx, adminapi.CheckpointGroup, false)
@@ -103,18 +106,6 @@ func (c *Client) checkEnds(ctx context.Context, mirrors []Mirror) {
 	}
 }
 
-func (c *Client) describeMirrors(ctx context.Context, topic string) ([]adminapi.Mirror, error) {
-	mirrors, err := ReadAnyNode(ctx, c, adminapi.DescribeMirrors, adminapi.DescribeMirrorsArguments{Topic: topic})
-	rejected, _ := errors.AsType[RejectedError](err)
-	switch {
-	case err == nil:
-		return mirrors, nil
-	case errors.Is(err, ErrNotOnceMQ), errors.Is(err, ErrOldRelease), rejected.code == kerr.UnsupportedVersion.Code:
-		return nil, nil
-	}
-	return nil, fmt.Errorf("find out which topics are mirrors: %w", Simplify(err))
-}
-
 // MirrorStatus describes a topic that is a mirror.
 type MirrorStatus struct {
 	// State is "copying", or "sealed" during a promotion.
@@ -142,11 +133,7 @@ func (c *Client) MirrorStatuses(ctx context.Context, topics ...string) (map[stri
 	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Leader)
 	defer cancel()
 
-	var only string
-	if len(topics) == 1 {
-		only = topics[0]
-	}
-	mirrors, err := c.Mirrors(ctx, only)
+	mirrors, err := c.Mirrors(ctx, onlyTopic(topics))
 
 	statuses := make(map[string]*MirrorStatus, len(mirrors))
 	for _, m := range mirrors {

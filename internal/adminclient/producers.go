@@ -94,11 +94,7 @@ func describeProducers(now func() time.Time, only *wire.ProducerRange) LeaderReq
 			for i := range t.Partitions {
 				row := &t.Partitions[i]
 				list, err := producersOf(t.Topic, row, now())
-				count, ranged := wire.ProducerCount(row)
-				if only != nil && !ranged {
-					from, to := only.Bounds(len(list))
-					list = append([]Producer(nil), list[from:to]...) // frees the others
-				}
+				count, _ := wire.ProducerCount(row)
 				got[TopicPartition{t.Topic, row.Partition}] = Result[producerList]{producerList{list, count}, err}
 			}
 		}

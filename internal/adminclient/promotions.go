@@ -11,10 +11,6 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
-// ErrPromotionsUnknown means that the node that responded cannot tell which topics were promoted.
-// During an upgrade, another node may know of some.
-var ErrPromotionsUnknown = errors.New("the node runs OnceMQ 0.4.0 or older, which does not remember promotions")
-
 // Promotion describes a topic that was a mirror.
 type Promotion struct {
 	SourceClusterID string    `json:"source_cluster_id"` // the ID of the cluster that was copied
@@ -24,21 +20,21 @@ type Promotion struct {
 	// the source had acknowledged by then. It is null if a partition had none, or if it is unknown.
 	Checkpoint *time.Time `json:"checkpoint"`
 	// Forced means that records which the source acknowledged after the checkpoint may be missing. It is
-	// null if the command of release 0.4.0 has promoted the topic, which tells no checkpoint either.
+	// null if the topic does not remember that, and then it has no checkpoint either.
 	Forced *bool `json:"forced"`
 }
 
 // Promotions returns the promoted topics that the client may describe, by name, or only the one named
-// topic if that is not empty. Apache Kafka has none. The error can wrap ErrPromotionsUnknown. The
-// client needs Options.
+// topic if that is not empty. Apache Kafka has none. The error can wrap ErrOldRelease. The client
+// needs Options.
 func (c *Client) Promotions(ctx context.Context, topic string) (map[string]*Promotion, error) {
 	described, err := ReadAnyNode(ctx, c, adminapi.DescribePromotions, adminapi.DescribeMirrorsArguments{Topic: topic})
 	rejected, _ := errors.AsType[RejectedError](err)
 	switch {
 	case errors.Is(err, ErrNotOnceMQ):
 		err = nil
-	case errors.Is(err, ErrOldRelease), rejected.HasCode(kerr.UnsupportedVersion):
-		err = ErrPromotionsUnknown
+	case rejected.HasCode(kerr.UnsupportedVersion):
+		err = ErrOldRelease
 	}
 	if err != nil {
 		return nil, fmt.Errorf("find out which topics were promoted: %w", Simplify(err))
@@ -65,20 +61,19 @@ func newPromotion(p adminapi.Promotion) *Promotion {
 }
 
 // KnownPromotions is Promotions for a description of at least these topics, which can do without the
-// result. It waits at most Timeouts.Leader, and an older release has none.
+// result. It waits at most Timeouts.Leader.
 func (c *Client) KnownPromotions(ctx context.Context, topics ...string) (map[string]*Promotion, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Leader)
 	defer cancel()
+	return c.Promotions(ctx, onlyTopic(topics))
+}
 
-	var only string
+// onlyTopic returns the argument of an operation that describes either one topic or all.
+func onlyTopic(topics []string) string {
 	if len(topics) == 1 {
-		only = topics[0]
+		return topics[0]
 	}
-	promotions, err := c.Promotions(ctx, only)
-	if errors.Is(err, ErrPromotionsUnknown) {
-		err = nil
-	}
-	return promotions, err
+	return ""
 }
 
 // Kind returns "forced", "planned" or "unknown".

@@ -25,7 +25,7 @@ type Paging struct {
 }
 
 // The pages fit a request limit of 64 KiB for FindCoordinator, DescribeGroups and
-// DescribeProducers, and of 512 KiB for other lists. Those are the lowest limits of any release.
+// DescribeProducers, and of 512 KiB for other lists.
 const (
 	ShortPageBytes = 48 << 10
 	LongPageBytes  = 448 << 10

@@ -12,7 +12,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/sharedlimit"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/httpserver"
 	"github.com/oncemq/oncemq/internal/httpserver/api"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
@@ -105,7 +104,7 @@ func (b *Broker) Batching(topic string) produce.Batching {
 		return produce.Batching{}
 	}
 	return produce.Batching{
-		BytesMax: b.core.Node.BatchBytesMax(t), Unmixed: view.Version() >= metadata.Version3,
+		BytesMax:   b.core.Node.BatchBytesMax(t),
 		TopicScope: settings.TopicKeys(t.Settings).AcrossPartitions(),
 	}
 }

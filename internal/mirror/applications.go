@@ -68,8 +68,8 @@ func copierOfACLs(s *survey, stored map[topicPartition]storedCheckpoint) (withAC
 	return false, ""
 }
 
-const revokedWarning = "an ACL or a quota that the source has revoked may still be in force here, because the copier is of release 0.5.0 " +
-	"or older, or this cluster has too many of its own: compare `oncemq acl list` and `oncemq quota list` of both clusters"
+const revokedWarning = "an ACL or a quota that the source has revoked may still be in force here, because the copier is of an earlier release, " +
+	"or this cluster has too many of its own: compare `oncemq acl list` and `oncemq quota list` of both clusters"
 
 // lacksOwnRights reports whether the checkpoints of a survey come from a copier of ACLs, and do not say
 // which ones are the destination's own. A promotion then takes every extra ACL and quota for one of those.

@@ -26,18 +26,15 @@ type checkpointer struct {
 	obstacles map[string]string // the logged ones, by topic
 	// pending is the oldest cut that the mirrors have not reached. Under load, a copier that is
 	// more than one interval behind would never reach the newest.
-	pending   *cut
-	refreshed time.Time
-	warned    bool      // a fault was logged since the last checkpoint
-	lastRead  time.Time // when the cut of the last checkpoint began
+	pending  *cut
+	warned   bool      // a fault was logged since the last checkpoint
+	lastRead time.Time // when the cut of the last checkpoint began
 
 	differences []difference.Difference // those that the latest comparison has left
 	compared    bool                    // there has been a comparison
 	losses      losses                  // of the current attempt; nil if it has compared none
 	others      otherMirrors
-	// rejected means that a node of release 0.4.0 has rejected the offsets of a share group.
-	rejected  bool
-	unsettled *completed // see settle
+	unsettled   *completed // see settle
 
 	mu       sync.Mutex
 	progress Progress // without what the flow knows

@@ -52,6 +52,8 @@ type cluster struct {
 	now     func() time.Time
 	calls   atomic.Uint32 // spreads operations over the nodes
 	scans   pace          // for the fetches of checks
+	// supported means that a node was found to be new enough.
+	supported atomic.Bool
 	// responsive is the node that has last responded to an operation.
 	responsive atomic.Pointer[kgo.Broker]
 }
@@ -230,16 +232,28 @@ func (c *cluster) mirrors(ctx context.Context) ([]adminapi.Mirror, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
 	defer cancel()
 
-	mirrors, err := adminclient.Hedged(ctx, func(ctx context.Context) ([]adminapi.Mirror, error) {
-		return callNodes(ctx, c, c.nodesInTurn(), adminapi.DescribeMirrors, adminapi.DescribeMirrorsArguments{})
-	})
+	mirrors, err := describeAll(ctx, c, adminapi.DescribeMirrors)
+
+	// A release that cannot describe promotions has mirrors, but would reject much of what they need.
+	if err == nil && !c.supported.Load() {
+		_, err = describeAll(ctx, c, adminapi.DescribePromotions)
+		c.supported.Store(err == nil)
+	}
+
 	switch {
 	case errors.Is(err, adminclient.ErrNotOnceMQ):
 		return nil, misconfigured{errors.New("the destination is not OnceMQ")}
 	case errors.Is(err, adminclient.ErrOldRelease), rejectedWith(err, kerr.UnsupportedVersion):
-		return nil, misconfigured{errors.New("the destination's release has no mirrors: upgrade all nodes, then run `oncemq cluster finalize`")}
+		return nil, misconfigured{c.failed("list the mirrors of", adminclient.ErrOldRelease)}
 	}
 	return mirrors, c.failed("list the mirrors of", err)
+}
+
+// describeAll sends an operation that describes topics, for all of them.
+func describeAll[R any](ctx context.Context, c *cluster, o adminapi.Operation[adminapi.DescribeMirrorsArguments, R]) (R, error) {
+	return adminclient.Hedged(ctx, func(ctx context.Context) (R, error) {
+		return callNodes(ctx, c, c.nodesInTurn(), o, adminapi.DescribeMirrorsArguments{})
+	})
 }
 
 // call sends an operation that changes something. It begins with a node that has just responded,

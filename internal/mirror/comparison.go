@@ -2,7 +2,6 @@ package mirror
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -164,10 +163,6 @@ func (c *comparer) settingsToCopy(s subject) (found []difference.Difference) {
 		names = slices.Compact(names)
 
 		d := difference.New(adminapi.SettingsDiffer, t.name, "mirror %s differs from the source or from the copier's flags in %s", t.name, strings.Join(names, ", "))
-		if len(t.changes) == 0 {
-			d.Text = fmt.Sprintf("mirror %s does not remember that %s is overridden, as on nodes of release 0.4.0", t.name, strings.Join(names, ", "))
-		}
-
 		found = append(found, d.ResolvedBy(func(ctx context.Context) error {
 			err := c.destination.copySettings(ctx, t)
 			if err == nil {

@@ -16,6 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/mirror"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
@@ -274,12 +276,11 @@ func TestSlowCopierDoesNotUndoALaterCheckpoint(t *testing.T) {
 	})
 }
 
-func TestUnchangedOffsetsAreCommittedOnceAnHour(t *testing.T) {
+func TestUnchangedOffsetsAreNotCommittedAgain(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startDivergenceTest()
-		var commits, hours atomic.Int64
+		var commits atomic.Int64
 		c := w.startCopier(source, standby, func(cfg *mirror.Config) {
-			cfg.Now = func() time.Time { return time.Now().Add(time.Duration(hours.Load()) * time.Hour) }
 			cfg.Destination = append(cfg.Destination, w.dialer("copier", func(key kmsg.Key, frame []byte) error {
 				if key == kmsg.OffsetCommit && bytes.Contains(frame, []byte("billing")) {
 					commits.Add(1)
@@ -289,13 +290,10 @@ func TestUnchangedOffsetsAreCommittedOnceAnHour(t *testing.T) {
 		})
 		c.checkpoint()
 
-		for _, want := range []int64{0, 1} {
-			commits.Store(0)
-			hours.Store(want)
-			w.pause(5 * interval)
-			if got := commits.Load(); got != want {
-				t.Errorf("%d commits after %d hours, want %d", got, want, want)
-			}
+		commits.Store(0)
+		w.pause(5 * interval)
+		if got := commits.Load(); got != 0 {
+			t.Errorf("%d further commits, want none", got)
 		}
 	})
 }
@@ -416,5 +414,23 @@ func TestRunRejectsWrongClusters(t *testing.T) {
 
 		_, err := mirror.NewCopier(mirror.Config{Overrides: mirror.Overrides{{Values: map[string]string{"dedup.by": "luck"}}}})
 		wantText(t, "error of NewCopier", fmt.Sprint(err), "dedup.by")
+	})
+}
+
+func TestDestinationThatCannotDescribePromotionsIsTooOld(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		cfg := w.config(w.startSite(1), w.startSite(1))
+		cfg.Destination = append(cfg.Destination, w.dialer("copier", func(_ kmsg.Key, frame []byte) error {
+			if at := bytes.Index(frame, []byte(adminapi.DescribePromotions)); at >= 0 {
+				frame[at] = 'x'
+			}
+			return nil
+		}))
+
+		c, err := mirror.NewCopier(cfg)
+		w.must(err)
+		if err := c.Run(t.Context()); !errors.Is(err, adminclient.ErrOldRelease) {
+			t.Errorf("Run() = %v, want %v", err, adminclient.ErrOldRelease)
+		}
 	})
 }

@@ -148,10 +148,6 @@ func (c *checkpointer) takeCut(ctx context.Context) (*cut, error) {
 		survey: k.survey, groups: k.groups, upstream: upstream, stored: k.stored, storedErr: k.storedErr, withACLs: c.cfg.ACLs,
 	})
 
-	if c.rejected {
-		k.comparison.differences = slices.Insert(k.comparison.differences, 0, shareGroupsRejected)
-	}
-
 	k.copied = c.flow.snapshot().partitions
 	k.ends = c.source.offsets(ctx, source, k.partitions, adminclient.LogEnd)
 	k.serial = c.flow.snapshot().serial

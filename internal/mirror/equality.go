@@ -57,11 +57,6 @@ func (p *promoter) compare(ctx context.Context, s *survey) (accepted []adminapi.
 		survey: s, groups: groups, stored: stored, storedErr: storedErr, forPromotion: true, withACLs: withACLs, copier: copier,
 	})
 	compared.differences = append(compared.differences, storedSettings(s, stored, compared.differences)...)
-	if copierWasRejected(s, stored) {
-		// The promotion must not wait for offsets that cannot be copied.
-		maps.DeleteFunc(groups.offsets, func(name string, _ adminclient.Result[commits]) bool { return groups.listed.isShare(name) })
-		compared.differences = append(compared.differences, shareGroupsRejected)
-	}
 	accepted, remaining := p.judge(compared)
 
 	ends, logReasons := p.compareLogs(ctx, s, stored, compared.losses)
@@ -96,13 +91,6 @@ func storedSettings(s *survey, stored map[topicPartition]storedCheckpoint, known
 		}
 	}
 	return found
-}
-
-// copierWasRejected reports whether the checkpoint of a selected mirror has shareGroupsRejected.
-func copierWasRejected(s *survey, stored map[topicPartition]storedCheckpoint) bool {
-	return slices.ContainsFunc(partitionsOfTopics(s.topics), func(at topicPartition) bool {
-		return slices.Contains(stored[at].Differences, shareGroupsRejected.Difference)
-	})
 }
 
 // judge divides the result of a comparison into what the operator accepts, and reasons not to promote.

@@ -180,7 +180,7 @@ func TestCheckpointOfARestoredStandbyIsNotAheadOfItsRecords(t *testing.T) {
 		if !report.Checkpoint.IsZero() {
 			t.Errorf("the forced promotion reports the checkpoint %v", report.Checkpoint)
 		}
-		wantText(t, "warnings", fmt.Sprint(report.Warnings), "has lost records of its last checkpoint", "the copier is of release 0.4.0")
+		wantText(t, "warnings", fmt.Sprint(report.Warnings), "has lost records of its last checkpoint", adminapi.NotComparedWarning)
 	})
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 )
 
-// startSiteAtVersion5 starts one node that has the defaults of release 0.5.0.
+// startSiteAtVersion5 starts one node that has the defaults of cluster version 5.
 func (w *world) startSiteAtVersion5() *site {
 	s := w.startSite(1, func(_ int, cfg *broker.Config) { cfg.Version1 = true }, brokertest.Settings("transactions.enable=false"))
 	w.must(s.Broker(1).Node().FinalizeTo(w.t.Context(), metadata.Version5, nil))

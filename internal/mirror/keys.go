@@ -44,7 +44,7 @@ func (c *comparer) compareKeys(ctx context.Context, s subject) ([]difference.Dif
 
 // resendKeys says which idempotency keys a partition has, and which a resend needs.
 type resendKeys struct {
-	// coverage is nil for a leader of release 0.4.0.
+	// coverage is nil with an error.
 	coverage *wire.KeyCoverage
 	// first is the first offset whose timestamp is within the resend, or -1.
 	first batch.Offset
@@ -70,7 +70,7 @@ func (s *inspection) readKeys(ctx context.Context, c *cluster) {
 	s.keys = make(map[topicPartition]resendKeys, len(from))
 	for at, got := range leaders.KeyCoverage(ctx, from, false) {
 		s.keys[at] = resendKeys{coverage: got.Value, first: -1, err: got.Err}
-		if got.Err == nil && got.Value != nil && got.Value.Floor > got.Value.LogStart {
+		if got.Err == nil && got.Value.Floor > got.Value.LogStart {
 			incomplete[starts[at.Topic]] = append(incomplete[starts[at.Topic]], at)
 		}
 	}

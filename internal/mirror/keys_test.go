@@ -116,7 +116,7 @@ func TestPlannedPromotionWaitsUntilTheKeysAreLearned(t *testing.T) {
 		c.reaches("pay", 0, 10)
 		c.stop()
 
-		// This is the state in which the copier of release 0.4.0 leaves a mirror.
+		// The mirror gets the setting, but nobody tells it to learn the keys.
 		standby.alterTopic("pay", "dedup.by=key")
 		var waitedFor []string
 		_, err := w.promote(w.config(source, standby), mirror.Promotion{Waiting: func(reason string) {

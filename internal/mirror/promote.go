@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
-
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
@@ -125,14 +123,7 @@ func (p *promoter) promote(ctx context.Context, topics []*topic, report *Report)
 			change.Promotion.Checkpoints = append(change.Promotion.Checkpoints, report.checkpoints[t.name])
 		}
 
-		_, err := call(ctx, p.destination, adminapi.SetMirrorState, change)
-		if rejectedWith(err, kerr.InvalidRequest) || rejectedWith(err, kerr.UnsupportedVersion) {
-			report.warn("a node of release 0.4.0 has promoted the topics, so retention applies at once, " +
-				"and they do not remember their checkpoint: note it now")
-			change.Promotion = nil
-			_, err = call(ctx, p.destination, adminapi.SetMirrorState, change)
-		}
-		if err != nil {
+		if _, err := call(ctx, p.destination, adminapi.SetMirrorState, change); err != nil {
 			return p.destination.failed("promote the mirrors on", err)
 		}
 	}

@@ -122,7 +122,7 @@ func TestPlannedPromotionWaitsForARevocationJustBeforeIt(t *testing.T) {
 	})
 }
 
-// The checkpoints cannot list so many ACLs of the standby's own. Those of release 0.5.0 list none either.
+// The checkpoints cannot list so many ACLs of the standby's own.
 func TestPlannedPromotionWarnsIfItCannotTellRevokedRights(t *testing.T) {
 	for own, wantWarning := range map[int]bool{0: false, 201: true} {
 		t.Run(fmt.Sprint(own, " own ACLs"), func(t *testing.T) {

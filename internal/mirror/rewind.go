@@ -51,7 +51,7 @@ func (r *Report) planRewinds(state inspection, others []*topic) {
 			s, copied := state.stored[at], offsets[at]
 			rewind := Rewind{Group: name, Topic: at.Topic, Partition: at.Partition, From: int64(copied.reach()), share: state.groups.isShare(name)}
 
-			// A copier of release 0.4.0 settles nothing, nor does one that has died before it met the other.
+			// A copier that has died before it met the other has settled nothing.
 			unsettled := s.Settled != nil || oldest[at.Topic] > 0 && s.Time > oldest[at.Topic]
 			var known bool
 			if s.Settled != nil {

@@ -1,7 +1,6 @@
 package mirror_test
 
 import (
-	"bytes"
 	"fmt"
 	"strings"
 	"testing"
@@ -126,41 +125,6 @@ func TestShareGroupWithoutReadableOffsetsIsADifference(t *testing.T) {
 		source.change(func() { source.groups["queue"] = &kafkaGroup{share: true} })
 		w.startCopier(source, standby).checkpoint()
 		const text = `offsets: share group "queue" is not copied`
-		standby.wantDifferences("pay", text)
-		w.wantNotReady(source, standby, text)
-
-		report, err := w.promote(w.config(source, standby), mirror.Promotion{Accept: []adminapi.DifferenceKind{adminapi.OffsetsDiffer}})
-		w.must(err)
-		wantText(t, "accepted differences", fmt.Sprint(report.Differences), text)
-	})
-}
-
-// A node of release 0.4.0 rejects the copier's start offsets as it does those of any other client.
-func TestShareGroupThatTheStandbyRejectsIsADifference(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
-		source.produce("pay", 0, "a", "b")
-		for i := range 20 { // more than a checkpoint has differences
-			source.moveShareGroup(fmt.Sprint("workers", i), "pay", 1)
-		}
-
-		hideCopier := w.dialer("copier", func(key kmsg.Key, frame []byte) error {
-			if key == kmsg.AlterShareGroupOffsets {
-				frame[bytes.Index(frame, []byte(adminapi.CopierClientID))] = 'x'
-			}
-			return nil
-		})
-		w.startCopier(source, standby, rarely, func(cfg *mirror.Config) { cfg.Destination = append(cfg.Destination, hideCopier) })
-
-		// Already the first checkpoint must say what it has left out.
-		const text = `offsets: the destination rejects the start offsets of share groups`
-		w.await(func() string {
-			if mirrors := standby.mirrors(); len(mirrors) == 0 || mirrors[0].Status().Checkpoint == nil {
-				return "no checkpoint"
-			}
-			return ""
-		})
 		standby.wantDifferences("pay", text)
 		w.wantNotReady(source, standby, text)
 

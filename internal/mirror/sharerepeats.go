@@ -16,7 +16,7 @@ import (
 func (g groupChange) notCopiedYet() error {
 	for at, wanted := range g.changed() {
 		if current, exists := g.current[at]; exists && current.offset == wanted.offset && g.share {
-			return unequalf("the finished records of share group %q are not copied yet: keep a copier running that is newer than release 0.5.0", g.group)
+			return unequalf("the finished records of share group %q are not copied yet: keep a copier of this release running", g.group)
 		}
 	}
 	return unequalf("the offsets of group %q are not copied yet", g.group)

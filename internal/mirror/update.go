@@ -9,7 +9,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
-	"github.com/oncemq/oncemq/internal/mirror/difference"
 )
 
 // This file has the requests that create and change mirrors.
@@ -29,33 +28,17 @@ func (c *cluster) update(ctx context.Context, t *topic) error {
 	return c.failed("add partitions on", c.addPartitions(ctx, t))
 }
 
-// rememberOverrides must precede a change of those settings, or a copier without the overrides could
-// undo it.
-func (c *cluster) rememberOverrides(ctx context.Context, t *topic) error {
-	if len(t.newOverrides) == 0 {
-		return nil
+// copySettings changes a mirror's settings. The mirror first remembers the new overrides, or a copier
+// without them could undo the change.
+func (c *cluster) copySettings(ctx context.Context, t *topic) (err error) {
+	if len(t.newOverrides) > 0 {
+		_, err = call(ctx, c, adminapi.OverrideMirrorSettings, adminapi.MirrorOverride{Topic: t.mirror.ID, Names: t.newOverrides})
 	}
-	_, err := call(ctx, c, adminapi.OverrideMirrorSettings, adminapi.MirrorOverride{Topic: t.mirror.ID, Names: t.newOverrides})
-	return err
-}
-
-// copySettings changes a mirror's settings. It returns difference.ErrInProgress if a node of release
-// 0.4.0 cannot remember the overrides yet, which hold as long as all copiers have them.
-func (c *cluster) copySettings(ctx context.Context, t *topic) error {
-	err := c.rememberOverrides(ctx, t)
-	tooOld := rejectedWith(err, kerr.UnsupportedVersion)
-
-	if err == nil || tooOld {
-		ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
-		defer cancel()
+	if err == nil {
 		err = c.alterSettings(ctx, t)
 	}
-
-	switch {
-	case err != nil:
+	if err != nil {
 		return fmt.Errorf("topic %s: %w", t.name, c.failed("change its settings on", err))
-	case tooOld:
-		return difference.ErrInProgress
 	}
 	return nil
 }
@@ -64,6 +47,8 @@ func (c *cluster) alterSettings(ctx context.Context, t *topic) error {
 	if len(t.changes) == 0 {
 		return nil
 	}
+	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
+	defer cancel()
 
 	resource := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t.name}
 	for name, value := range t.changes {

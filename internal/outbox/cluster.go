@@ -171,8 +171,5 @@ func (b Brokers) Promotion(ctx context.Context, name string) (*adminclient.Promo
 	}
 
 	promotions, err := b.Admin.Promotions(ctx, name)
-	if errors.Is(err, adminclient.ErrPromotionsUnknown) {
-		return nil, nil
-	}
 	return promotions[name], err
 }

@@ -13,7 +13,7 @@ import (
 func TestPromotionWithoutACheckpointWaitsForAResend(t *testing.T) {
 	stored, found := store.IDs{Cluster: "first", Topic: "a"}, store.IDs{Cluster: "second", Topic: "b"}
 
-	// The command of release 0.4.0 does not say whether a promotion was forced.
+	// A topic may not remember whether its promotion was forced.
 	for _, forced := range []*bool{new(true), nil} {
 		promotion := &adminclient.Promotion{SourceClusterID: "first", SourceTopicID: "a", Time: time.Unix(1e9, 0), Forced: forced}
 		if since, err := MissingSince(store.Destination{IDs: stored}, found, promotion); !errors.As(err, new(resendError)) {

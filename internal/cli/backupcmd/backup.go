@@ -198,7 +198,7 @@ func callSource[Arguments, Result any](ctx context.Context, s *backupSource, nod
 	case err == nil:
 		return result, nil
 	case errors.Is(err, adminclient.ErrOldRelease):
-		return result, fmt.Errorf("%w: a broker runs OnceMQ 0.1.0; upgrade all nodes first", errors.ErrUnsupported)
+		return result, fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
 	case errors.Is(err, adminclient.ErrNotOnceMQ):
 		return result, fmt.Errorf("%w: the broker is not OnceMQ", errors.ErrUnsupported)
 	case node == backup.AnyNode && clientsecurity.Denied(err):

@@ -54,8 +54,8 @@ What may be lost
 
 Settings and retention
   Give the new node the old static settings and the dynamic configs of single nodes. The command
-  restores only those that keep data for longer than the defaults, and lists them. A backup made by
-  release 0.2.0 has no static settings.
+  restores only those that keep data for longer than the defaults, and lists them. The oldest format
+  of backups has no static settings.
 
   No record expires until retention.ms has passed since the node's first start, so topics can grow
   to twice their usual size. Committed offsets and tombstones also get their whole period again.
@@ -194,7 +194,7 @@ func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJS
 			shares,
 			"Next:",
 			"  1. Stop the old cluster's nodes, and all producers and consumers.",
-			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings. A backup of release 0.2.0 or earlier lacks",
+			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings. The oldest format of backups lacks",
 			"     the old nodes' retention. No record expires until retention.ms has passed since this start; retention.bytes applies at once.",
 			"     Leave out --founders, --join and --node-id, and change any --cluster-id to the new ID.",
 			"  3. Give this node --peer-listen, start the others with --join, and run `oncemq cluster status --wait`. Partitions grow",

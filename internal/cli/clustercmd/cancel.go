@@ -11,9 +11,6 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
-// reasonsVersion is the first cluster version that records why a move was started.
-const reasonsVersion = 4
-
 // cancelOptions is the command line of `cluster cancel-moves`.
 type cancelOptions struct {
 	adminapi.CancelArguments
@@ -30,7 +27,7 @@ FROM, and its unfinished copies are deleted.
 
 If you cancel a move from a dead node, no further move of any topic starts from that node until it
 returns or you decommission it. With replica.balance=always, balancing starts again within 5
-minutes. Below cluster version 4, the cluster may start all its own moves again.
+minutes.
 
 Some moves continue, and the command then exits with 1 after it has canceled the others. A rebuild
 cannot be canceled. "oncemq node decommission --cancel" ends the moves of a decommission, and
@@ -61,7 +58,7 @@ cannot be canceled. "oncemq node decommission --cancel" ends the moves of a deco
 
 func (o cancelOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.ClusterAdmin) error {
 	var result adminapi.Cancellation
-	s, err := a.CurrentStatus(ctx, adminapi.StatusArguments{})
+	_, err := a.CurrentStatus(ctx, adminapi.StatusArguments{})
 	if err == nil {
 		result, err = cmdutil.Change(ctx, a, adminapi.CancelMoves, o.CancelArguments)
 	}
@@ -75,9 +72,6 @@ func (o cancelOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.Clus
 	if len(result.Awaited) > 0 {
 		env.Reporter().Printf("warning: canceling ends the evacuation of %s: partitions of any topic that are not moving stay under-replicated "+
 			"until it returns or is decommissioned", cmdutil.NameNodes(result.Awaited))
-	}
-	if result.Count > 0 && s.Version < reasonsVersion {
-		env.Reporter().Printf("warning: until `oncemq cluster finalize`, the cluster may start its own moves again")
 	}
 
 	if result.Required > 0 {

@@ -177,7 +177,7 @@ func (o recoverOptions) recover(ctx context.Context, env cmdutil.Env, a *cmdutil
 		if err := confirmLost(ctx, env, plan, r.Lost); err != nil {
 			return r, err
 		}
-		arguments.PlanID = r.PlanID // empty from a node of 0.2.0, which would reject it
+		arguments.PlanID = r.PlanID
 	}
 	endWatch := env.Reporter().Watch(cmdutil.Waiting("recovering"))
 	r.Recovery, err = cmdutil.Change(ctx, a, adminapi.Recover, arguments)

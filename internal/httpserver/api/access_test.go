@@ -78,7 +78,7 @@ func TestDenialsOfAllNodesAreMerged(t *testing.T) {
 	}
 }
 
-// renamingConn makes a node see an operation that it does not have, as one of an older release does.
+// renamingConn makes a node see an operation that it does not have.
 type renamingConn struct{ net.Conn }
 
 func (c renamingConn) Write(b []byte) (int, error) {

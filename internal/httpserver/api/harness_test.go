@@ -48,6 +48,8 @@ type cluster struct {
 	http  *http.Client
 	// batching, if set, replaces that of the node.
 	batching atomic.Pointer[produce.Batching]
+	// ahead is how far the API's clock is ahead of the real one, in nanoseconds.
+	ahead atomic.Int64
 }
 
 var (
@@ -136,7 +138,7 @@ type dialFunc = func(context.Context, *request.Session, string) (net.Conn, error
 func (c *cluster) serve(dial dialFunc) {
 	c.api = api.New(api.Config{
 		Node: c, Dial: dial, Seed: request.NodeAddress(1), Caller: request.SessionFrom, NodeID: 1, ClusterID: c.nodes[0].Node().ClusterID(),
-		Version: "1.2.3", Now: time.Now,
+		Version: "1.2.3", Now: func() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) },
 	})
 	c.web = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		principal := cmp.Or(security.Principal(r.Header.Get(asHeader)), security.Anonymous)

@@ -56,25 +56,15 @@ func produceBatch(c *call) (any, error) {
 
 	s := summarize(results)
 	s.warnings, s.encoding = d.warnings, d.encoding
-	if errors.Is(c.ctx.Err(), context.DeadlineExceeded) && s.unfinished > 0 && s.unfinished < len(results) {
-		// A batch that has spent most of its time in an upload or a queue can succeed on a retry.
-		batching := c.api.cfg.Node.Batching(topic)
-		if !batching.Unmixed || c.api.cfg.Now().Sub(began) > requestTimeout/2 {
-			s.tooSlow = tooSlowAdvice(batching)
-		}
+
+	// A batch that has spent most of its time in an upload or a queue can succeed on a retry.
+	outOfTime := errors.Is(c.ctx.Err(), context.DeadlineExceeded) && s.unfinished > 0 && s.unfinished < len(results)
+	if outOfTime && c.api.cfg.Now().Sub(began) > requestTimeout/2 {
+		s.tooSlow = fmt.Sprintf("the batch did not finish within %v, and all of it would take as long again: "+
+			"send only the failed records, or smaller batches", requestTimeout)
 	}
 	writeResults(c.w, topic, s, results)
 	return nil, nil
-}
-
-// tooSlowAdvice returns summary.tooSlow.
-func tooSlowAdvice(batching produce.Batching) string {
-	advice := fmt.Sprintf("the batch did not finish within %v, and all of it would take as long again: "+
-		"send only the failed records, or smaller batches", requestTimeout)
-	if !batching.Unmixed {
-		advice += "; until `oncemq cluster finalize`, each record with an idempotency key needs a write of its own"
-	}
-	return advice
 }
 
 // readBatch returns the records in the body, and reserves their memory until the call ends.

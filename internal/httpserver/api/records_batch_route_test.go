@@ -164,16 +164,13 @@ func TestBatchWithRepeatedKeys(t *testing.T) {
 	t.Parallel()
 	for name, x := range map[string]struct {
 		config   string
-		batching *produce.Batching
 		status   int
 		conflict string
 	}{
-		"drop": {"dedup.conflict=drop", nil, 200, "!0@0"}, "dead-letter": {"dedup.conflict=dead-letter", nil, 200, "!0@0"},
-		"reject":    {"dedup.conflict=reject", nil, 422, "IDEMPOTENCY_KEY_CONFLICT"},
-		"version-2": {"dedup.conflict=reject", &produce.Batching{BytesMax: 1 << 20}, 422, "IDEMPOTENCY_KEY_CONFLICT"},
+		"drop": {"dedup.conflict=drop", 200, "!0@0"}, "dead-letter": {"dedup.conflict=dead-letter", 200, "!0@0"},
+		"reject": {"dedup.conflict=reject", 422, "IDEMPOTENCY_KEY_CONFLICT"},
 	} {
-		topic, c := "batch-repeats-"+name, shared(t).withDial(t, shared(t).nodes[0].Dial)
-		c.batching.Store(x.batching)
+		topic, c := "batch-repeats-"+name, shared(t)
 		c.recordTopic(t, topic, [][]int32{{2}, {3}}, "dedup.by=header", "dedup.missing=store", "dedup.scope=partition", x.config)
 		lines := []string{line(0, "a", "1"), line(0, "a", "1"), line(0, "", "2"), line(0, "a", "other"), line(1, "a", "3"), line(0, "b", "4")}
 		c.wantBatch(t, topic, x.status, "0@0 =0@0 0@1 "+x.conflict+" 1@0 0@2", lines...)
@@ -203,7 +200,7 @@ func TestRejectedRecordsOfABatchFailNoOther(t *testing.T) {
 	c := shared(t).withDial(t, shared(t).nodes[0].Dial)
 	c.recordTopic(t, "batch-strict", [][]int32{{2}}, "dedup.by=header", "dedup.missing=reject", "cleanup.policy=compact", "max.message.bytes=1000")
 	const format = `{"key":"k","value":"%s","idempotency_key":"%d"}` + "\n"
-	for i, batching := range []*produce.Batching{nil, {BytesMax: 1 << 20, Unmixed: true}} { // the second limit is stale
+	for i, batching := range []*produce.Batching{nil, {BytesMax: 1 << 20}} { // the second limit is stale
 		c.batching.Store(batching)
 		c.wantBatch(t, "batch-strict", 422, fmt.Sprintf("0@%d MESSAGE_TOO_LARGE INVALID_RECORD INVALID_RECORD UNKNOWN_TOPIC_OR_PARTITION 0@%d", 2*i, 2*i+1),
 			fmt.Sprintf(format, "a", 2*i), fmt.Sprintf(format, strings.Repeat("x", 1000), 9), `{"key":"k","value":1}`+"\n",
@@ -289,7 +286,7 @@ func TestStatusAllowsARetryOnlyIfThatRepeatsNoRecord(t *testing.T) {
 			return nil
 		})
 		if !x.lost {
-			c.batching.Store(&produce.Batching{BytesMax: 1500, Unmixed: true})
+			c.batching.Store(&produce.Batching{BytesMax: 1500})
 		}
 		large := strings.Repeat("x", 600)
 		status, b := c.callBatch(ctx, t, topic, line(0, x.keys[0], large+large[:250]), line(0, x.keys[1], "second"+large), line(0, "c", large))

@@ -66,7 +66,7 @@ func checkMixedRequests(t *testing.T, topic string, batching *produce.Batching, 
 func TestConcurrentRequestsHaveTheirOwnOutcomes(t *testing.T) {
 	t.Parallel()
 	for name, batching := range map[string]*produce.Batching{
-		"shared": nil, "lossy": nil, "version-2": {BytesMax: 4000}, "stale-limit": {BytesMax: 1 << 20, Unmixed: true},
+		"shared": nil, "lossy": nil, "stale-limit": {BytesMax: 1 << 20},
 	} {
 		t.Run(name, func(t *testing.T) { checkMixedRequests(t, "outcomes-"+name, batching, name == "lossy") })
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -25,8 +26,8 @@ func (c expiringContext) Err() error {
 // Value hides the wrapped context, from which derived ones would otherwise take their error.
 func (expiringContext) Value(any) any { return nil }
 
-// Below cluster version 3, each keyed record takes a write, and so does each duplicate. A retry of a
-// whole batch that ran out of time would therefore never get further than the first attempt.
+// A retry of a whole batch that has spent its time on producing would never get further than the first
+// attempt.
 func TestBatchThatRunsOutOfTimeSaysHowToContinue(t *testing.T) {
 	t.Parallel()
 	for _, x := range []struct {
@@ -40,18 +41,20 @@ func TestBatchThatRunsOutOfTimeSaysHowToContinue(t *testing.T) {
 		}
 
 		ctx, expire := context.WithCancel(t.Context())
-		c := shared(t).withHook(t, func(_ string, api kmsg.Key, frame []byte) error {
+		var c *cluster
+		c = shared(t).withHook(t, func(_ string, api kmsg.Key, frame []byte) error {
 			if api == kmsg.Produce && bytes.Contains(frame, fmt.Append(nil, "key-", x.expiresAt)) {
+				c.ahead.Store(int64(20 * time.Second))
 				expire()
 				return errBroken
 			}
 			return nil
 		})
-		c.batching.Store(&produce.Batching{BytesMax: 4000})
+		c.batching.Store(&produce.Batching{BytesMax: 100}) // one record
 		status, b := c.callBatch(expiringContext{ctx}, t, topic, lines...)
 		expire()
 
-		advised := strings.Contains(b.Error.Message, "only the failed records") && strings.Contains(b.Error.Message, "finalize")
+		advised := strings.Contains(b.Error.Message, "only the failed records")
 		if status != x.status || b.Stored != x.expiresAt || advised != (x.status == 422) {
 			t.Errorf("expiry at record %d: status %d, %d stored, error %+v; want status %d", x.expiresAt, status, b.Stored, b.Error, x.status)
 		}

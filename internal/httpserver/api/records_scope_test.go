@@ -11,7 +11,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -54,11 +53,10 @@ func (c *cluster) withLosses(t *testing.T, lose func(frame []byte) bool) *cluste
 	})
 }
 
-func TestDuplicateOnANodeThatNamesNoOriginals(t *testing.T) {
+func TestDuplicateWhoseOriginalIsNotNamedMayBeAConflict(t *testing.T) {
 	t.Parallel()
 	const topic, unmixedTag = "originals-old", 20306
 	c := shared(t).withOldNode2(t, kmsg.Produce, unmixedTag)
-	c.batching.Store(&produce.Batching{BytesMax: 4000})
 	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "dedup.conflict=drop")
 	c.wantOriginal(t, topic, `{"value":1}`, "a", "new")
 	const want = `{"topic":"originals-old","partition":0,"offset":0,"duplicate":true,"conflict_unknown":true}`
@@ -138,8 +136,5 @@ func TestHeaderMatchThatChangesDuringARequestIsFollowed(t *testing.T) {
 		}
 		return nil
 	})
-	c.batching.Store(&produce.Batching{BytesMax: 4000}) // so that no second batch asks for the original
-	if got := c.post(t.Context(), topic, `{"value":2,"headers":{"Idempotency-Key":"a"}}`, "").describe(); got != "0@0 conflict" {
-		t.Errorf("outcome = %s, want 0@0 conflict", got)
-	}
+	c.wantBatch(t, topic, 200, "!0@0 0@1", `{"value":2,"headers":{"Idempotency-Key":"a"}}`+"\n", line(0, "", "3"))
 }

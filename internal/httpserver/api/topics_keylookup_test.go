@@ -89,7 +89,7 @@ func TestKeyLookupErrors(t *testing.T) {
 	c.lookUpKey(t, "lookup-none", strings.Repeat("k", wire.LookupKeyBytesMax+1)).wantError(t, 400, "INVALID_REQUEST")
 }
 
-// tagHidingConn renumbers a tagged field, so that a node skips it like one of release 0.2.0.
+// tagHidingConn renumbers a tagged field, so that a node skips it.
 type tagHidingConn struct {
 	net.Conn
 	api kmsg.Key

@@ -1,15 +1,11 @@
 package api_test
 
 import (
-	"bytes"
-	"encoding/binary"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 )
@@ -56,28 +52,14 @@ func TestListProducers(t *testing.T) {
 	if len(all) != 7 || all[0].ID >= all[1].ID || all[3].Partition != 2 || all[3].Next != 1 || !slices.Equal(all[3].Batches, []adminclient.Batch{{}}) {
 		t.Fatalf("producers = %+v, want 7 by partition and ID, each with one batch", all)
 	}
-	// A leader of release 0.1.0 skips the tagged field with the range, as this one skips another.
-	var hidden atomic.Bool
-	old := c.withHook(t, func(_ string, key kmsg.Key, frame []byte) error {
-		if at := bytes.LastIndex(frame, binary.AppendUvarint(nil, 20305)); key == kmsg.DescribeProducers && at >= 0 {
-			binary.PutUvarint(frame[at:], 30305)
-			hidden.Store(true)
-		}
-		return nil
-	})
-	for name, c := range map[string]*cluster{"with ranges": c, "without ranges": old} {
-		for offset := range len(all) + 2 {
-			for _, limit := range []int{1, 2, 5} {
-				got := c.producerPage(t, fmt.Sprintf("produced/producers?offset=%d&limit=%d", offset, limit))
-				want := identities(all[min(offset, 7):min(offset+limit, 7)])
-				if !slices.Equal(identities(got.Producers), want) || got.Total != 7 || got.Warnings != nil {
-					t.Errorf("%s: offset %d, limit %d: %+v, want %v of 7", name, offset, limit, got, want)
-				}
+	for offset := range len(all) + 2 {
+		for _, limit := range []int{1, 2, 5} {
+			got := c.producerPage(t, fmt.Sprintf("produced/producers?offset=%d&limit=%d", offset, limit))
+			want := identities(all[min(offset, 7):min(offset+limit, 7)])
+			if !slices.Equal(identities(got.Producers), want) || got.Total != 7 || got.Warnings != nil {
+				t.Errorf("offset %d, limit %d: %+v, want %v of 7", offset, limit, got, want)
 			}
 		}
-	}
-	if !hidden.Load() {
-		t.Error("no request had a range")
 	}
 	if got := c.producerPage(t, "produced/producers?partition=3&offset=1"); got.Total != 3 || !slices.Equal(identities(got.Producers), identities(all[5:])) {
 		t.Errorf("partition 3: %+v, want its last two producers of 3", got)

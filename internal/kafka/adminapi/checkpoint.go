@@ -24,7 +24,7 @@ const (
 )
 
 // NotComparedWarning is for a Checkpoint that has a Time, but is not Compared.
-const NotComparedWarning = "the copier is of release 0.4.0, which copies no share groups or group configs, and reports no differences: upgrade it"
+const NotComparedWarning = "the checkpoint is from a copier that copies no share groups or group configs, and reports no differences: upgrade it"
 
 // ErrCheckpointsNeeded rejects the deletion of the CheckpointGroup, or of a mirror's offsets in it.
 var ErrCheckpointsNeeded = errors.New("the group " + CheckpointGroup + " holds the checkpoints of the mirrors, which a failover needs; " +
@@ -56,7 +56,7 @@ type Checkpoint struct {
 	Missed lostrange.Range `json:"missed,omitzero"`
 	Passed lostrange.Range `json:"passed,omitzero"`
 
-	// Compared is false if the copier is of release 0.4.0, which looks for no differences.
+	// Compared is false in a stored checkpoint whose copier did not look for differences.
 	Compared bool `json:"compared,omitempty"`
 	// ACLs means that the copier was told to copy ACLs and quotas.
 	ACLs bool `json:"acls,omitempty"`

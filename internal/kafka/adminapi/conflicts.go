@@ -15,7 +15,7 @@ const (
 // ConflictsArguments are the arguments of ReadConflicts.
 type ConflictsArguments struct {
 	Topic string `json:"topic"`
-	// Key, if not empty, selects the conflicts of one idempotency key. Release 0.3.0 rejects it.
+	// Key, if not empty, selects the conflicts of one idempotency key.
 	Key []byte `json:"key,omitempty"`
 	// From is the lowest Conflict.Position, and Since the earliest Conflict.Received.
 	From  int64 `json:"from,omitempty"`

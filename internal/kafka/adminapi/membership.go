@@ -69,8 +69,7 @@ type Plan struct {
 	Pinned int `json:"pinned,omitempty"`
 	// WithoutSpace counts the further partitions that Rebalance would move if the disks had room.
 	WithoutSpace int `json:"without_space,omitempty"`
-	// Together names the topics that are kept together, whether or not Rebalance moves them. Release
-	// 0.4.0 does not send it.
+	// Together names the topics that are kept together, whether or not Rebalance moves them.
 	Together []string `json:"together,omitempty"`
 }
 

@@ -17,7 +17,7 @@ const (
 const (
 	// CreateMirror creates a topic as a mirror, with the default replication factor unless another is
 	// given. It needs Alter on the cluster and the right to create the topic, and fails like
-	// CreateTopics, or because the cluster version is below 4.
+	// CreateTopics.
 	CreateMirror Operation[NewMirror, struct{}] = "create_mirror"
 	// DescribeMirrors returns the mirrors that the client may describe, ordered by name. It reflects
 	// every change that was committed before the call.
@@ -99,8 +99,7 @@ const MirrorChangeTopicsMax = 500
 type MirrorChange struct {
 	Topics [][16]byte  `json:"topics"`
 	State  MirrorState `json:"state"`
-	// Promotion, if not nil, is what the topics remember of a change to MirrorPromoted. Release 0.4.0
-	// rejects it.
+	// Promotion, if not nil, is what the topics remember of a change to MirrorPromoted.
 	Promotion *MirrorPromotion `json:"promotion,omitempty"`
 }
 

@@ -1,8 +1,8 @@
 package adminapi
 
 // DescribePromotions returns the promoted topics that the client may describe, ordered by name. It
-// reflects every change that was committed before the call. A topic that a node of release 0.4.0 has
-// promoted remembers nothing, and is not listed.
+// reflects every change that was committed before the call. A topic that does not remember its
+// promotion is not listed.
 const DescribePromotions Operation[DescribeMirrorsArguments, []Promotion] = "describe_promotions"
 
 // Promotion is what a topic remembers of the mirror that it was. Its times are in Unix milliseconds.
@@ -15,7 +15,7 @@ type Promotion struct {
 	// Checkpoint is the Checkpoint.Time of its oldest partition, or 0 if that is unknown or a
 	// partition had none.
 	Checkpoint int64 `json:"checkpoint,omitempty"`
-	// Forced is nil if the command did not say, as in release 0.4.0.
+	// Forced is nil if the topic does not remember it.
 	Forced *bool `json:"forced,omitempty"`
 }
 

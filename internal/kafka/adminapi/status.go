@@ -63,7 +63,7 @@ type Node struct {
 	DiskFull    bool   `json:"disk_full"`  // true if it rejects new batches for lack of space
 	// OutOfInodes is true if it cannot create files for lack of inodes.
 	OutOfInodes bool `json:"out_of_inodes"`
-	// DiskUsage says how its disk is filling, unless it is down or runs an earlier release.
+	// DiskUsage says how its disk is filling, unless it is down or does not report that.
 	DiskUsage *DiskUsage `json:"disk_usage"`
 	// WaitsFor is what holds up the node's decommission, or empty.
 	WaitsFor string `json:"waits_for"`
@@ -168,7 +168,7 @@ type Counters struct {
 	FetchedBytes   int64           `json:"fetched_bytes"`
 	ProduceLatency Histogram       `json:"produce_latency"`
 	Duplicates     []Duplicates    `json:"duplicates"`
-	Conflicts      *ConflictCounts `json:"conflicts"` // nil from a node of release 0.3.0
+	Conflicts      *ConflictCounts `json:"conflicts"`
 	Repairs        Repairs         `json:"repairs"`
 }
 

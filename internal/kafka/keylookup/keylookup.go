@@ -250,7 +250,7 @@ func (s *search) describe(ctx context.Context) (*kmsg.MetadataResponseTopic, err
 	case topic.ErrorCode != 0:
 		return nil, kerr.ErrorForCode(topic.ErrorCode)
 	case by == "":
-		return nil, fmt.Errorf("%w: Apache Kafka and OnceMQ 0.1 have none", ErrUnsupported)
+		return nil, fmt.Errorf("%w: Apache Kafka has none", ErrUnsupported)
 	case by != "header" && by != "key":
 		return nil, fmt.Errorf("%w: it has dedup.by=%.20s, and a lookup needs dedup.by=header or key", ErrNoKeys, by)
 	}
@@ -294,7 +294,7 @@ func holderOf(row *kmsg.ListOffsetsResponseTopicPartition) (*Holder, error) {
 	case row.ErrorCode != 0:
 		return nil, kerr.ErrorForCode(row.ErrorCode)
 	case !lookedUp:
-		return nil, fmt.Errorf("%w: upgrade it to a release after 0.2.0", ErrUnsupported)
+		return nil, fmt.Errorf("%w: upgrade it", ErrUnsupported)
 	case row.Offset < 0:
 		return nil, nil
 	}

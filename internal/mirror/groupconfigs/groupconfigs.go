@@ -300,9 +300,7 @@ func rejectionOf(err error) string {
 	switch {
 	case errors.Is(err, kerr.GroupAuthorizationFailed):
 		return "allow AlterConfigs on that group"
-	case errors.Is(err, kerr.PolicyViolation):
-		return err.Error() + " (nodes of release 0.4.0 accept no group configs from a copier)"
-	case errors.Is(err, kerr.InvalidConfig):
+	case errors.Is(err, kerr.PolicyViolation), errors.Is(err, kerr.InvalidConfig):
 		return err.Error()
 	}
 	return ""

@@ -10,7 +10,6 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 type topicPartition = adminclient.TopicPartition
@@ -37,17 +36,13 @@ func (c Comparer) find(ctx context.Context, topics []Topic) (map[topicPartition]
 	}
 
 	// A topic that cannot be looked up fails in the requests to its leaders.
-	all := r.matching(func(*partition) bool { return true })
+	all := slices.Collect(maps.Keys(r.partitions))
 	r.source, _ = c.leaders(ctx, c.Source, all)
 	r.destination, _ = c.leaders(ctx, c.Destination, all)
 
-	// The mirror counts its keys from the source's floor on. An estimate of that floor is closest if
-	// the source's end is read after the mirror's.
-	r.readSourceCounts(ctx, all)
-	r.readSourceFloors(ctx)
+	// The mirror counts its keys from the source's floor on.
+	r.readSources(ctx, all)
 	r.readMirrors(ctx)
-	r.readSourceCounts(ctx, r.matching((*partition).hasEstimatedSource))
-	r.readSourceEnds(ctx, r.matching((*partition).hasEstimatedSource))
 	for i := range topics {
 		r.readWindowStarts(ctx, &topics[i], c.Now().Add(-topics[i].Settings.Window).UnixMilli())
 	}
@@ -59,10 +54,6 @@ func (c Comparer) find(ctx context.Context, topics []Topic) (map[topicPartition]
 		}
 	}
 	return findings, r.err
-}
-
-func (r *reading) matching(wanted func(*partition) bool) []topicPartition {
-	return slices.DeleteFunc(slices.Collect(maps.Keys(r.partitions)), func(at topicPartition) bool { return !wanted(r.partitions[at]) })
 }
 
 // ok drops a partition and returns false if err is not nil.
@@ -79,45 +70,18 @@ func (r *reading) ok(at topicPartition, cluster string, err error) bool {
 	return false
 }
 
-// readSourceCounts also finds out which partitions have keys at all, with a request that Kafka knows.
-func (r *reading) readSourceCounts(ctx context.Context, partitions []topicPartition) {
-	for at, got := range r.source.KeysAtEnds(ctx, partitions) {
-		if r.ok(at, "source", got.Err) {
-			r.partitions[at].source = estimate(got.Value)
-		}
-	}
-}
-
-// readSourceEnds must follow readSourceCounts. A leader reads the end of that response before it counts
-// its keys, so those of a batch in between would look missing.
-func (r *reading) readSourceEnds(ctx context.Context, partitions []topicPartition) {
-	for at, got := range r.source.Offsets(ctx, partitions, adminclient.LogEnd) {
-		if r.ok(at, "source", got.Err) {
-			r.partitions[at].source.End = batch.Offset(got.Value)
-		}
-	}
-}
-
-// estimate returns nil for a partition without keys.
-func estimate(at adminclient.KeysAtEnd) *side {
-	if at.Keys == nil {
-		return nil
-	}
-
-	counts := wire.KeyCounts{End: at.End, Held: at.Keys.Held, WindowMillis: at.Keys.Window.Milliseconds()}
-	counts.Expired = at.Keys.Totals == nil || at.Keys.Totals.Stored != at.Keys.Held
-	return &side{KeyCoverage: wire.KeyCoverage{KeyCounts: counts}, estimated: true}
-}
-
-func (r *reading) readSourceFloors(ctx context.Context) {
+// readSources first finds out which partitions have keys at all, with a request that Kafka knows.
+func (r *reading) readSources(ctx context.Context, partitions []topicPartition) {
 	from := make(map[topicPartition]batch.Offset)
-	for _, at := range r.matching(func(p *partition) bool { return p.source != nil }) {
-		from[at] = 0
+	for at, got := range r.source.KeysAtEnds(ctx, partitions) {
+		if r.ok(at, "source", got.Err) && got.Value.Keys != nil {
+			from[at] = 0
+		}
 	}
 
 	for at, got := range r.source.KeyCoverage(ctx, from, false) {
-		if r.ok(at, "source", got.Err) && got.Value != nil {
-			r.partitions[at].source = &side{KeyCoverage: *got.Value}
+		if r.ok(at, "source", got.Err) {
+			r.partitions[at].source = got.Value
 		}
 	}
 }
@@ -131,25 +95,10 @@ func (r *reading) readMirrors(ctx context.Context) {
 		}
 	}
 
-	var older []topicPartition
 	for at, got := range r.destination.KeyCoverage(ctx, from, false) {
-		switch {
-		case !r.ok(at, "destination", got.Err):
-		case got.Value == nil:
-			older = append(older, at)
-		default:
-			r.partitions[at].mirror = side{KeyCoverage: *got.Value}
+		if r.ok(at, "destination", got.Err) {
+			r.partitions[at].mirror = *got.Value
 		}
-	}
-
-	for at, got := range r.destination.KeysAtEnds(ctx, older) {
-		if !r.ok(at, "destination", got.Err) {
-			continue
-		}
-
-		// The mirror's leader may not have dedup.by yet.
-		got.Value.Keys = cmp.Or(got.Value.Keys, &wire.KeyStats{Totals: &wire.KeyTotals{}})
-		r.partitions[at].mirror = *estimate(got.Value)
 	}
 }
 

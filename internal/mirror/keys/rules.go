@@ -12,21 +12,12 @@ import (
 // The settings that say what a record's key is.
 var keySourceSettings = []string{settings.KeyBySetting, "dedup.header", settings.KeyHeaderMatchSetting}
 
-// side is what one cluster says about the keys of a partition.
-type side struct {
-	wire.KeyCoverage
-	// estimated means that the leader has a release up to 0.4.0. Only End, Held, WindowMillis and
-	// Expired are known then.
-	estimated bool
-}
-
-// partition is what both clusters say about a partition. The source was read first, unless it is
-// estimated.
+// partition is what both clusters say about a partition. The source was read first.
 type partition struct {
 	topic *Topic
 	// source is nil if it has no keys.
-	source *side
-	mirror side
+	source *wire.KeyCoverage
+	mirror wire.KeyCoverage
 	// inWindow is the mirror's first offset whose timestamp is within the window, or -1.
 	inWindow batch.Offset
 }
@@ -54,24 +45,14 @@ func selects(c *wire.KeyCoverage, k settings.Keys) bool {
 	return int(c.By) == k.By && (k.By != settings.KeyByHeader || c.Header == k.Header && c.IgnoreCase == k.IgnoreCase)
 }
 
-func (p *partition) hasEstimatedSource() bool { return p.source != nil && p.source.estimated }
-
 // hasSameKeys reports whether the source has keys of the mirror's kind.
-func (p *partition) hasSameKeys() bool {
-	if p.source == nil {
-		return false
-	}
-	if p.source.estimated {
-		return !p.topic.overrides(keySourceSettings...)
-	}
-	return selects(&p.source.KeyCoverage, p.topic.Settings)
-}
+func (p *partition) hasSameKeys() bool { return p.source != nil && selects(p.source, p.topic.Settings) }
 
 // needsWindow reports whether an override asks for keys that the source does not have. Only the
 // records' timestamps then say which are within the window.
 func (p *partition) needsWindow() bool {
 	m := &p.mirror
-	if m.estimated || m.Expired || m.Floor <= m.LogStart {
+	if m.Expired || m.Floor <= m.LogStart {
 		return false
 	}
 	if !p.hasSameKeys() {
@@ -84,10 +65,6 @@ func (p *partition) needsWindow() bool {
 // has yet to copy or has let expire.
 func (p *partition) missing() int64 {
 	s, m := p.source, &p.mirror
-	if m.Expired && (s.estimated || m.estimated) {
-		return 0
-	}
-
 	missing := s.Held - m.Held - int64(max(s.End-m.End, 0))
 	if m.Expired {
 		missing -= int64(max(m.Floor-s.Floor, 0))
@@ -105,15 +82,10 @@ func (p *partition) wantedFloor() batch.Offset {
 		floor = min(floor, p.inWindow)
 	}
 
-	switch s := p.source; {
-	case !p.hasSameKeys() || s.Held == 0 || p.mirror.Expired:
-		return floor
-	case s.estimated:
-		// A key takes at least one offset. With offset gaps, the next comparison goes further back.
-		return min(floor, p.mirror.Floor-batch.Offset(max(p.missing(), 0)))
-	default:
-		return min(floor, s.Floor)
+	if p.hasSameKeys() && p.source.Held > 0 && !p.mirror.Expired {
+		floor = min(floor, p.source.Floor)
 	}
+	return floor
 }
 
 // judge returns what the mirror lacks.
@@ -121,13 +93,7 @@ func (p *partition) judge() finding {
 	m := &p.mirror
 	want := p.topic.Settings
 
-	if m.estimated {
-		if p.hasSameKeys() && p.missing() > 0 {
-			return finding{lack: lackVersion}
-		}
-		return finding{}
-	}
-	if !selects(&m.KeyCoverage, want) || time.Duration(m.WindowMillis)*time.Millisecond != want.Window || m.Max != want.Max {
+	if !selects(m, want) || time.Duration(m.WindowMillis)*time.Millisecond != want.Window || m.Max != want.Max {
 		return finding{lack: lackSettings}
 	}
 
@@ -136,7 +102,7 @@ func (p *partition) judge() finding {
 	lacksKeys := p.hasSameKeys() && p.missing() > 0
 
 	switch {
-	case m.Full && lacksKeys && p.hasLessRoom():
+	case m.Full && lacksKeys && m.Max < p.source.Max:
 		return finding{lack: lackRoom}
 	case m.Full:
 		// The source evicts at the same limit, only at slightly other offsets.
@@ -149,13 +115,6 @@ func (p *partition) judge() finding {
 		return finding{lack: lackRecords}
 	}
 	return finding{}
-}
-
-func (p *partition) hasLessRoom() bool {
-	if p.source.estimated {
-		return p.topic.overrides(settings.KeysMaxSetting)
-	}
-	return p.mirror.Max < p.source.Max
 }
 
 func (t *Topic) overrides(names ...string) bool {

@@ -14,16 +14,13 @@ func TestJudge(t *testing.T) {
 		counts := wire.KeyCounts{Floor: 10, End: 100, Held: 90, WindowMillis: 3600_000, Max: 1000, By: settings.KeyByKey, Learns: true}
 		p := &partition{
 			topic:    &Topic{Settings: settings.Keys{By: settings.KeyByKey, Window: time.Hour, Max: 1000}},
-			source:   &side{KeyCoverage: wire.KeyCoverage{KeyCounts: counts}},
-			mirror:   side{KeyCoverage: wire.KeyCoverage{KeyCounts: counts}},
+			source:   &wire.KeyCoverage{KeyCounts: counts},
+			mirror:   wire.KeyCoverage{KeyCounts: counts},
 			inWindow: -1,
 		}
 		p.mirror.Floor = 40
 		p.mirror.Held = 60
 		return p
-	}
-	estimated := func(s *side) {
-		*s = side{estimated: true, KeyCoverage: wire.KeyCoverage{KeyCounts: wire.KeyCounts{End: s.End, Held: s.Held}}}
 	}
 
 	tests := map[string]struct {
@@ -44,10 +41,6 @@ func TestJudge(t *testing.T) {
 		"source without keys":   {func(p *partition) { p.source.Held = 0 }, finding{}},
 		"source just changed":   {func(p *partition) { p.source.By = settings.KeyByContent }, finding{}},
 		"override":              {func(p *partition) { p.source, p.inWindow = nil, 25 }, finding{lackUnread, 25}},
-		"older source":          {func(p *partition) { estimated(p.source) }, finding{lackUnread, 10}},
-		"older source, expired": {func(p *partition) { estimated(p.source); p.mirror.Expired = true }, finding{}},
-		"older destination":     {func(p *partition) { estimated(&p.mirror) }, finding{lack: lackVersion}},
-		"older, with all keys":  {func(p *partition) { estimated(&p.mirror); p.mirror.Held = 90 }, finding{}},
 	}
 	for name, test := range tests {
 		p := example()

@@ -214,7 +214,7 @@ func omission(added []header, blank bool) string {
 		return "the record was too large"
 	case reason != "":
 		return fmt.Sprintf("the record was %.20s", reason)
-	case blank: // release 0.4.0 does not mark a dead letter without a copy
+	case blank: // a stored dead letter without a copy may lack the header
 		return "there is no key, value or header"
 	}
 	return ""

@@ -52,7 +52,7 @@ func TestRecordWithTooManyAddedHeadersIsNoDeadLetter(t *testing.T) {
 
 func TestDeadLetterSaysWhyItLacksItsRecord(t *testing.T) {
 	for want, r := range map[string]*record.Record{
-		"there is no key, value or header": deadLetter(0), // as release 0.4.0 writes it
+		"there is no key, value or header": deadLetter(0), // without the header that gives the reason
 		"the record was too large":         deadLetter(0, headerOmitted+"=too-large"),
 		"the record was deleted":           deadLetter(0, headerOmitted+"=deleted"),
 	} {

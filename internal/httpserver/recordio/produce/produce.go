@@ -64,9 +64,6 @@ func (r *Result) Stored(topic string) *recordclient.Stored {
 type Batching struct {
 	// BytesMax is the topic's max.message.bytes.
 	BytesMax int
-	// Unmixed means that all nodes obey wire.KeySource.Unmixed. Otherwise each record with an
-	// idempotency key needs a batch of its own.
-	Unmixed bool
 	// TopicScope means that an idempotency key holds in all partitions.
 	TopicScope bool
 }

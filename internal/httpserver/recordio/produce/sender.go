@@ -157,9 +157,7 @@ func (s *sender) nextPart() (p *part, to route, size int) {
 
 		// The first record is taken even if it exceeds the limit, so that the partition decides on
 		// it.
-		tooLarge := size+own > limit
-		needsOwnBatch := (keyed || to.keyed) && !t.batching.Unmixed
-		if r.checkKey(t) != nil || count > 0 && (tooLarge || needsOwnBatch) {
+		if r.checkKey(t) != nil || count > 0 && size+own > limit {
 			break
 		}
 
@@ -173,7 +171,7 @@ func (s *sender) nextPart() (p *part, to route, size int) {
 	p = &part{
 		postings:      make([]posting, count),
 		obstacle:      &s.obstacle,
-		wantsOriginal: t.batching.Unmixed && !s.askedAgain,
+		wantsOriginal: !s.askedAgain,
 	}
 	for i, e := range s.pending[:count] {
 		p.postings[i] = posting{Record: &s.records[e.index], part: p}
@@ -193,7 +191,7 @@ func (s *sender) post(ctx context.Context) (sent int, err error) {
 	}
 
 	limit := min(s.known.batching.BytesMax, sharedBytesMax) - batch.HeaderSize
-	keysForbidSharing := to.keyed && (to.unkeyed || !s.known.batching.Unmixed)
+	keysForbidSharing := to.keyed && to.unkeyed
 	if s.alone || size > limit || keysForbidSharing {
 		to.alone = true
 		limit = 0

@@ -41,7 +41,7 @@ type fakeTopic struct {
 
 func newFakeTopic(leaders ...int32) *fakeTopic {
 	return &fakeTopic{
-		leaders: leaders, batching: Batching{BytesMax: 1 << 20, Unmixed: true},
+		leaders: leaders, batching: Batching{BytesMax: 1 << 20},
 		logs: make(map[int32][]kmsg.Record), accepted: make(map[string]recordclient.Ack),
 	}
 }
