@@ -162,13 +162,31 @@ func (c *Client) CommitReset(ctx context.Context, group string, share bool, list
 // Commit commits the new offsets from outside the group. The coordinator accepts that only while
 // the group has no members, and otherwise the error is ErrMemberJoined.
 func (c *Client) Commit(ctx context.Context, group string, list []ResetPartition) Results[TopicPartition, struct{}] {
+	results := c.CommitOffsets(ctx, group, list)
+	for at, r := range results {
+		r.Err = Simplify(r.Err)
+		if errors.Is(r.Err, kerr.UnknownMemberID) {
+			r.Err = ErrMemberJoined
+		}
+		if errors.Is(r.Err, kerr.PolicyViolation) {
+			r.Err = ErrCommitToMirror
+		}
+		results[at] = r
+	}
+	return results
+}
+
+// CommitOffsets is Commit with the coordinator's own errors. It commits no leader epoch.
+func (c *Client) CommitOffsets(ctx context.Context, group string, list []ResetPartition) Results[TopicPartition, struct{}] {
 	partitions, targets := make([]TopicPartition, len(list)), make(map[TopicPartition]ResetPartition, len(list))
 	ids, names := make(map[string][16]byte), make(map[[16]byte]string)
 	for i, p := range list {
 		partitions[i] = TopicPartition{p.Topic, p.Partition}
 		targets[partitions[i]], ids[p.Topic], names[p.TopicID] = p, p.TopicID, p.Topic
 	}
-	results := c.AskInCommitPages(ctx, group, partitions, func(ctx context.Context, page []TopicPartition) (Results[TopicPartition, struct{}], error) {
+	size := func(p TopicPartition) int { return len(group) + len(p.Topic) + len(targets[p].Metadata) }
+
+	return AskInPages(ctx, c.commitPages(), partitions, size, func(ctx context.Context, page []TopicPartition) (Results[TopicPartition, struct{}], error) {
 		req := kmsg.NewPtrOffsetCommitRequest() // kadm would look up the current topic IDs
 		req.Group = group
 		for _, t := range ByTopic(page) {
@@ -196,17 +214,6 @@ func (c *Client) Commit(ctx context.Context, group string, list []ResetPartition
 		}
 		return got, nil
 	})
-	for at, r := range results {
-		r.Err = Simplify(r.Err)
-		if errors.Is(r.Err, kerr.UnknownMemberID) {
-			r.Err = ErrMemberJoined
-		}
-		if errors.Is(r.Err, kerr.PolicyViolation) {
-			r.Err = ErrCommitToMirror
-		}
-		results[at] = r
-	}
-	return results
 }
 
 // ErrPendingOffset means that an open transaction has yet to commit or abort an offset of a group.

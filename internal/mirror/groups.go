@@ -316,38 +316,21 @@ type acknowledgments = adminclient.Results[topicPartition, struct{}]
 // commit commits offsets without a leader epoch. The source's could be above the mirror's, and Java
 // consumers would then ignore the destination's metadata.
 func (c *cluster) commit(ctx context.Context, group string, offsets commits) error {
-	partitions := slices.SortedFunc(maps.Keys(offsets), comparePartitions)
-	size := func(at topicPartition) int { return len(group) + len(at.Topic) + len(offsets[at].metadata) }
+	partitions, list := asResets(offsets)
+	err := firstError(partitions, c.CommitOffsets(ctx, group, list))
+	return c.failed(fmt.Sprintf("commit the offsets of group %q on", group), err)
+}
 
-	results := adminclient.AskInPages(ctx, c.commitPages(), partitions, size, func(ctx context.Context, page []topicPartition) (acknowledgments, error) {
-		req := kmsg.NewPtrOffsetCommitRequest()
-		req.Group = group
-		for _, t := range adminclient.ByTopic(page) {
-			topic := kmsg.OffsetCommitRequestTopic{Topic: t.Topic}
-			for _, index := range t.Partitions {
-				committed := offsets[topicPartition{Topic: t.Topic, Partition: index}]
-				p := kmsg.NewOffsetCommitRequestTopicPartition()
-				p.Partition = index
-				p.Offset = int64(committed.offset)
-				p.Metadata = &committed.metadata
-				topic.Partitions = append(topic.Partitions, p)
-			}
-			req.Topics = append(req.Topics, topic)
-		}
-
-		resp, err := req.RequestWith(ctx, c.Kafka)
-		if err != nil {
-			return nil, err
-		}
-		got := make(acknowledgments, len(page))
-		for _, t := range resp.Topics {
-			for _, p := range t.Partitions {
-				got[topicPartition{Topic: t.Topic, Partition: p.Partition}] = adminclient.Result[struct{}]{Err: kerr.ErrorForCode(p.ErrorCode)}
-			}
-		}
-		return got, nil
-	})
-	return c.failed(fmt.Sprintf("commit the offsets of group %q on", group), firstError(partitions, results))
+// asResets returns the partitions of offsets in order, and the offsets in that order for adminclient.
+func asResets(offsets commits) (partitions []topicPartition, list []adminclient.ResetPartition) {
+	partitions = slices.SortedFunc(maps.Keys(offsets), comparePartitions)
+	for _, at := range partitions {
+		o := offsets[at]
+		list = append(list, adminclient.ResetPartition{
+			Topic: at.Topic, Partition: at.Partition, New: int64(o.offset), Metadata: o.metadata, Deliveries: o.deliveries,
+		})
+	}
+	return partitions, list
 }
 
 func (c *cluster) deleteOffsets(ctx context.Context, group string, partitions []topicPartition) error {
@@ -366,8 +349,4 @@ func (c *cluster) deleteOffsets(ctx context.Context, group string, partitions []
 		return got, err
 	})
 	return c.failed(fmt.Sprintf("delete offsets of group %q on", group), firstError(partitions, results))
-}
-
-func (c *cluster) commitPages() adminclient.Paging {
-	return adminclient.Paging{Items: adminclient.LongPageBytes / adminclient.ItemBytes, Bytes: adminclient.LongPageBytes, Timeout: c.Timeouts.Request}
 }

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -91,13 +89,7 @@ func (c *cluster) replaceStartOffsets(ctx context.Context, group string, offsets
 }
 
 func (c *cluster) setStartOffsets(ctx context.Context, group string, offsets commits) error {
-	partitions := slices.SortedFunc(maps.Keys(offsets), comparePartitions)
-	list := make([]adminclient.ResetPartition, len(partitions))
-	for i, at := range partitions {
-		start := offsets[at]
-		list[i] = adminclient.ResetPartition{Topic: at.Topic, Partition: at.Partition, New: int64(start.offset), Deliveries: start.deliveries}
-	}
-
+	partitions, list := asResets(offsets)
 	err := firstError(partitions, c.AlterStartOffsets(ctx, group, list))
 	return c.failed(fmt.Sprintf("set the start offsets of share group %q on", group), err)
 }
