@@ -48,16 +48,26 @@ type flow struct {
 	logged         map[string]time.Time // when each text was last logged; see mayLog
 }
 
+// phase is what a partition is doing. It goes through the phases in this order, and a failed check or
+// a stream without pending batches leads straight back to resting.
+type phase int
+
+const (
+	resting   phase = iota // until its next check is due
+	checking               // a check compares the mirror with its source
+	streaming              // a fetcher reads it
+	draining               // its stream has ended, and has pending batches
+)
+
 // partition is the state of one partition of a mirror.
 type partition struct {
 	at        topicPartition
 	mirror    *adminapi.Mirror
 	compacted bool
 
-	// The next check starts once the partition is due and has no check, stream or pending batch.
-	checking       bool
-	stream         *stream
-	pendingBatches int // queued at a sender, or in flight
+	phase          phase
+	stream         *stream // nil unless the phase is streaming
+	pendingBatches int     // queued at a sender, or in flight
 	due            time.Time
 	failures       int // since the last progress
 
@@ -95,7 +105,16 @@ func newPartition(at topicPartition, mirror *adminapi.Mirror, stored storedCheck
 func (p *partition) abandon() {
 	if p.stream != nil {
 		p.stream.rejected = true
-		p.stream = nil
+		p.endStream()
+	}
+}
+
+// endStream lets the partition rest once it has no pending batch.
+func (p *partition) endStream() {
+	p.stream = nil
+	p.phase = resting
+	if p.pendingBatches > 0 {
+		p.phase = draining
 	}
 }
 
@@ -179,7 +198,7 @@ func (f *flow) startChecks(ctx context.Context) (idle time.Duration) {
 	owners := make(map[*check]*partition)
 
 	for _, p := range f.partitions {
-		if p.checking || p.stream != nil || p.pendingBatches > 0 {
+		if p.phase != resting {
 			continue
 		}
 
@@ -193,7 +212,7 @@ func (f *flow) startChecks(ctx context.Context) (idle time.Duration) {
 		k := &check{at: p.at, mirror: p.mirror, compacted: p.compacted, handoverOffset: p.handoverOffset, diverged: p.diverged}
 		checks = append(checks, k)
 		owners[k] = p
-		p.checking = true
+		p.phase = checking
 	}
 	if len(checks) == 0 {
 		return idle
@@ -214,7 +233,7 @@ func (f *flow) finishCheck(ctx context.Context, p *partition, k *check, serial u
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	p.checking = false
+	p.phase = resting
 	f.checking--
 
 	// The flow may have dropped or replaced the partition during the check.
@@ -260,6 +279,7 @@ func (f *flow) startStream(ctx context.Context, p *partition, k *check) {
 		return
 	}
 
+	p.phase = streaming
 	p.stream = &stream{
 		partition:   p,
 		sourceID:    p.mirror.Source.Topic,
@@ -277,7 +297,7 @@ var errOvertaken = errors.New("the mirror ends at another offset")
 
 // fail ends the partition's stream, and schedules its next check. The caller holds f.mu.
 func (f *flow) fail(p *partition, err error) {
-	p.stream = nil
+	p.endStream()
 	defer f.wake.send()
 
 	if !errors.Is(err, errOvertaken) {

@@ -221,7 +221,8 @@ func (s *sender) stored(p pendingBatch) {
 // release stops counting a batch as pending. The caller holds the flow's mutex.
 func (s *sender) release(p pendingBatch) {
 	p.stream.pendingBatches--
-	if p.stream.pendingBatches == 0 && p.stream.ended() {
+	if p.stream.pendingBatches == 0 && p.stream.phase == draining {
+		p.stream.phase = resting
 		s.flow.wake.send()
 	}
 
