@@ -14,21 +14,18 @@ func (s *site) addPartition(topic string) {
 // the group's offsets are copied again.
 func TestPromotedGroupStartsAtZeroInAddedPartitions(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.produce("pay", 0, "a")
 		source.commit("billing", "pay", 1)
 		source.addPartition("pay")
 
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 		c.stop()
 		standby.wantOffsets("billing", "pay/0@1 pay/1@0")
 
 		source.addPartition("pay")
 		source.produce("pay", 2, "b")
-		c = w.startCopier(source, standby, selecting("", "^$"))
-		c.checkpoint()
+		c = w.startCaughtUp(source, standby, selecting("", "^$"))
 		c.stop()
 
 		w.force(standby)
@@ -40,20 +37,17 @@ func TestPromotedGroupStartsAtZeroInAddedPartitions(t *testing.T) {
 // nor holds up the promotion.
 func TestMirrorKeepsAStartThatItsSourceLacks(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.produce("pay", 0, "a")
 		source.commit("billing", "pay", 1)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
-		c.stop()
+		w.startCaughtUp(source, standby).stop()
 
 		source.addPartition("pay")
 		_, err := source.Admin.DeleteOffsets(t.Context(), "billing", map[string]map[int32]struct{}{"pay": {1: {}}})
 		w.must(err)
 		source.wantOffsets("billing", "pay/0@1")
 
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 		w.wantPromotionSucceeds(w.config(source, standby))
 		standby.wantOffsets("billing", "pay/0@1 pay/1@0")
 	})

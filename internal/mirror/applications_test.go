@@ -311,8 +311,7 @@ func TestGoingBackRevivesNoRevokedACL(t *testing.T) {
 		prod, standby := w.startSecuredPair()
 		prod.createACLs("allow worker read topic pay", "allow worker read group unused", "allow team write topic pay")
 		prod.createACLs("allow ops all cluster", "allow ops all topic *", "allow dismissed alter cluster")
-		c := w.startCopier(prod, standby, asCopierUser, copyingACLs)
-		c.checkpoint()
+		c := w.startCaughtUp(prod, standby, asCopierUser, copyingACLs)
 		prod.createACLs(cutOverDenial, mayHandOver)
 		w.wantPromotionSucceeds(w.config(prod, standby, asCopierUser))
 		c.stop()
@@ -367,8 +366,7 @@ const (
 
 func TestConfigsOfAllKindsOfGroupAreCopied(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.createTopic("other", 1)
 		source.commit("billing", "pay", 0)
 		source.commit("moved", "other", 0)
@@ -383,8 +381,7 @@ func TestConfigsOfAllKindsOfGroupAreCopied(t *testing.T) {
 		standby.configureGroup("prepared", readsEarliest)
 
 		selection := selecting("pay", "billing|jobs|unstarted|moved|local|prepared")
-		c := w.startCopier(source, standby, selection)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby, selection)
 		standby.wantGroupConfigs("jobs", readsEarliest, "share.delivery.count.limit=3")
 		standby.wantGroupConfigs("unstarted", readsEarliest)
 		standby.wantGroupConfigs("billing", longSession)
@@ -436,15 +433,14 @@ func TestRejectedGroupConfigHoldsNothingBack(t *testing.T) {
 
 func TestQueueNeedsItsTopicsOnTheDestination(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.createQueueOnPay()
 
 		c := w.startCopier(source, standby, selecting("pay", ""))
 		c.wantStored(standby, `dlq.jobs, the dead-letter topic of share group "jobs", has no mirror`, `retry.jobs, the retry topic`)
 		w.wantPromotionFails(w.config(source, standby, selecting("pay", "")), standby, "dlq.jobs")
 
-		w.startCopier(source, standby, selecting("retry.jobs", "^$")).checkpoint()
+		w.startCaughtUp(source, standby, selecting("retry.jobs", "^$"))
 		standby.createTopic("dlq.jobs", 1)
 		c.wantStored(standby, "lacks "+settings.DeadLetterQueueSetting)
 
@@ -579,8 +575,7 @@ func TestDeniedConsumerGroupIsRetriedRarely(t *testing.T) {
 
 func TestConfigsFollowAQueueWhoseOffsetsWereDeleted(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.startShareGroup("jobs", "pay")
 		source.configureGroup("jobs", "share.auto.offset.reset=latest")
 		source.configureGroup("local", readsEarliest)
@@ -615,20 +610,17 @@ func TestShareGroupOfUnselectedTopicsIsLeftOut(t *testing.T) {
 // group's start offset there.
 func TestPromotedShareGroupReadsAPartitionWithoutAStartOffset(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.startShareGroup("jobs", "pay")
 		source.produce("pay", 0, "a")
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 		c.stop()
 
 		_, err := source.Admin.CreatePartitions(t.Context(), 1, "pay")
 		w.must(err)
 		source.connect()
 		source.produce("pay", 1, "b")
-		c = w.startCopier(source, standby, selecting("", "^$"))
-		c.checkpoint()
+		c = w.startCaughtUp(source, standby, selecting("", "^$"))
 		c.stop()
 
 		w.force(standby)

@@ -52,8 +52,7 @@ func TestPromotionThatDiesAtAnyRequestCanBeCanceledUnlessItHasPromoted(t *testin
 			topic := fmt.Sprint("pay", n)
 			only := selecting(topic, "")
 			source.createTopic(topic, 1)
-			c := w.startCopier(source, standby, only)
-			c.checkpoint()
+			c := w.startCaughtUp(source, standby, only)
 
 			var sent atomic.Int64
 			died = w.promoteUntilKilled(w.config(source, standby, only), func([]byte) bool { return sent.Add(1) > n })
@@ -131,7 +130,7 @@ func TestOnlyForceCancelsWithoutTheMirror(t *testing.T) {
 
 		// Another standby still has its mirror, but knows nothing of the promotion.
 		second := w.startSite(1)
-		w.startCopier(source, second).checkpoint()
+		w.startCaughtUp(source, second)
 		if _, err := mirror.Cancel(t.Context(), w.config(source, second)); !errors.Is(err, mirror.ErrPromoted) {
 			t.Errorf("Cancel with another standby: %v, want ErrPromoted", err)
 		}
@@ -177,9 +176,8 @@ func TestFinishedPromotionFromASourceWithoutHandoversCannotBeCanceled(t *testing
 		source, standby := w.startSiteAt(5), w.startSite(1)
 		source.createTopic("pay", 1)
 		source.createTopic("other", 1)
-		w.startCopier(source, standby).checkpoint()
-		_, err := w.promote(w.config(source, standby, selecting("pay", "")), mirror.Promotion{})
-		w.must(err)
+		w.startCaughtUp(source, standby)
+		w.wantPromotionSucceeds(w.config(source, standby, selecting("pay", "")))
 
 		if _, err := mirror.Cancel(t.Context(), w.config(source, standby)); !errors.Is(err, mirror.ErrPromoted) {
 			t.Errorf("Cancel: %v, want ErrPromoted", err)

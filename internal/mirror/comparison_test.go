@@ -24,8 +24,7 @@ func overriding(topics string, values map[string]string) func(*mirror.Config) {
 
 func TestListedNamesAreCopiedAndUnmatchedOnesAreDifferences(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startKafka(), w.startSite(1)
-		source.createTopic("pay")
+		source, standby := w.startKafkaWithPay()
 		source.createTopic("__connect-offsets")
 		source.produce("pay", "a")
 		source.produce("__connect-offsets", "b")
@@ -33,8 +32,7 @@ func TestListedNamesAreCopiedAndUnmatchedOnesAreDifferences(t *testing.T) {
 		source.commit("audit", "pay", 0)
 
 		typos := selecting("pay,__connect-offsets,ordres", "billing,audit,biling")
-		c := w.startCopier(source, standby, typos, overriding("pya", map[string]string{"dedup.by": "key"}))
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby, typos, overriding("pya", map[string]string{"dedup.by": "key"}))
 		standby.wantCopyOf(source, "pay", "__connect-offsets")
 		standby.wantOffsets("billing", "pay/0@1")
 		standby.wantOffsets("audit", "pay/0@0")
@@ -58,21 +56,18 @@ func TestListedNamesAreCopiedAndUnmatchedOnesAreDifferences(t *testing.T) {
 		}
 
 		c.stop()
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 		standby.wantDifferences("pay")
 	})
 }
 
 func TestOverridesReachSomeExistingMirrorsAndStay(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.createTopic("clicks", 1)
 
 		for i, changes := range [][]func(*mirror.Config){nil, {overriding("pay", map[string]string{"dedup.by": "key"})}, nil} {
-			c := w.startCopier(source, standby, changes...)
-			c.checkpoint()
-			c.stop()
+			w.startCaughtUp(source, standby, changes...).stop()
 
 			want := map[bool]string{true: "none none", false: "key none"}[i == 0]
 			if got := standby.setting("pay", "dedup.by") + " " + standby.setting("clicks", "dedup.by"); got != want {
@@ -80,8 +75,7 @@ func TestOverridesReachSomeExistingMirrorsAndStay(t *testing.T) {
 			}
 		}
 
-		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
-		w.must(err)
+		w.wantPromotionSucceeds(w.config(source, standby))
 	})
 }
 
@@ -93,8 +87,7 @@ func TestDeletedTopicHoldsNothingBack(t *testing.T) {
 			source.produce(topic, 0, "a", "b")
 			source.commit("billing", topic, 1)
 		}
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		source.deleteTopic("scratch")
 		source.commit("billing", "pay", 2)
@@ -122,8 +115,7 @@ func TestHiddenTopicIsNotTakenForDeleted(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startDivergenceTest()
 		source.createTopic("receipts")
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		source.edit("receipts", func(l *kafkaTopic) { l.codes[kmsg.Metadata] = kerr.TopicAuthorizationFailed })
 		source.commit("billing", "pay", 2)
@@ -167,8 +159,7 @@ func (w *world) testRestoredSource(restarted, refilled, split bool) {
 	selections := map[bool][]string{false: {""}, true: {"pay", "idle"}}[split]
 	var copiers []*copier
 	for _, topics := range selections {
-		c := w.startCopier(source, standby, asAdmin, selecting(topics, ""))
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby, asAdmin, selecting(topics, ""))
 		copiers = append(copiers, c)
 	}
 

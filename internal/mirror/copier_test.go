@@ -29,8 +29,7 @@ import (
 
 func TestCopierCopiesCommittedRecordsAndOffsets(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 2)
+		source, standby := w.startWithPay(2)
 		source.produce("pay", 0, "a", "b")
 		source.begin("aborted", "pay", "x", "y")(kgo.TryAbort)
 		source.begin("committed", "pay", "c")(kgo.TryCommit)
@@ -39,8 +38,7 @@ func TestCopierCopiesCommittedRecordsAndOffsets(t *testing.T) {
 		source.commit("ahead", "pay", 1000)
 		source.commit("ignored", "pay", 1)
 
-		c := w.startCopier(source, standby, selecting("", "billing|ahead"))
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby, selecting("", "billing|ahead"))
 		standby.wantCopyOf(source, "pay")
 		standby.wantLog("pay", "[0,7) [0:a=a 1:b=b 5:c=c]")
 		standby.wantOffsets("ahead", "pay/0@7")
@@ -114,8 +112,7 @@ func TestCopierFollowsTopicsPartitionsAndSettings(t *testing.T) {
 // A long poll returns a record at once, so no virtual time passes before the mirror has it.
 func TestRecordsAreCopiedWithoutWaitingForATimer(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 4)
+		source, standby := w.startWithPay(4)
 		var fetches atomic.Int64
 		c := w.startCopier(source, standby, func(cfg *mirror.Config) {
 			cfg.Source = append(cfg.Source, w.dialer("copier", func(key kmsg.Key, _ []byte) error {
@@ -150,8 +147,7 @@ func TestOpenTransactionHoldsBackCheckpoint(t *testing.T) {
 		source.createTopic("out", 1)
 		source.produce("in", 0, "a", "b", "c")
 		source.commit("deriver", "in", 1)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		// The group must not be ahead of its output, and its old offset must keep its record.
 		end := source.begin("deriver", "out", "B", "C")
@@ -205,8 +201,7 @@ func TestCheckpointCoversTopicCreatedAfterItsSurvey(t *testing.T) {
 // With a delay of several intervals, the mirror never reaches the latest high watermark.
 func TestCheckpointsAdvanceWhileCopierLags(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startKafka(), w.startSite(1)
-		source.createTopic("pay")
+		source, standby := w.startKafkaWithPay()
 		source.setFetchDelay(3 * interval)
 		c := w.startCopier(source, standby)
 
@@ -222,8 +217,7 @@ func TestCheckpointsAdvanceWhileCopierLags(t *testing.T) {
 
 func TestTwoCopiersStoreEachRecordOnce(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 3)
+		source, standby := w.startWithPay(3)
 		first, second := w.startCopier(source, standby), w.startCopier(source, standby)
 
 		for i := range 90 {

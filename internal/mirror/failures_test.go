@@ -31,8 +31,7 @@ import (
 
 func TestKafkaLogIsCopiedWithItsGaps(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startKafka(), w.startSite(1)
-		source.createTopic("pay")
+		source, standby := w.startKafkaWithPay()
 		source.createTopic("empty")
 		source.edit("empty", func(l *kafkaTopic) { l.Start, l.End = 1<<33, 1<<33 })
 		source.edit("pay", func(l *kafkaTopic) {
@@ -53,8 +52,7 @@ func TestKafkaLogIsCopiedWithItsGaps(t *testing.T) {
 
 		// The second copier starts behind each kind of end.
 		for range 2 {
-			c := w.startCopier(source, standby)
-			c.checkpoint()
+			c := w.startCaughtUp(source, standby)
 			standby.wantCopyOf(source, "pay", "empty")
 
 			for range 30 {
@@ -105,8 +103,7 @@ var divergences = map[string]struct {
 }
 
 func (w *world) startDivergenceTest() (*kafka, *site) {
-	source, standby := w.startKafka(), w.startSite(1)
-	source.createTopic("pay")
+	source, standby := w.startKafkaWithPay()
 	source.edit("pay", func(l *kafkaTopic) {
 		l.produce("a", "b")
 		l.Append(sourcelog.Transactional, 2, "x", "x")
@@ -122,8 +119,7 @@ func TestDivergedPartitionStopsAndKeepsItsRecords(t *testing.T) {
 			t.Run(fmt.Sprintf("%s, running=%t", name, running), func(t *testing.T) {
 				inWorld(t, func(t *testing.T, w *world) {
 					source, standby := w.startDivergenceTest()
-					c := w.startCopier(source, standby)
-					c.checkpoint()
+					c := w.startCaughtUp(source, standby)
 
 					if !running {
 						c.stop()
@@ -162,8 +158,7 @@ func TestDivergenceOutlastsItsEvidence(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
 				source, standby := w.startDivergenceTest()
-				c := w.startCopier(source, standby)
-				c.checkpoint()
+				c := w.startCaughtUp(source, standby)
 				source.elect("pay", func(l *kafkaTopic) { divergences[name].change(source, l) })
 				c.heldBack(divergences[name].want)
 
@@ -181,7 +176,7 @@ func TestDivergenceOutlastsItsEvidence(t *testing.T) {
 				c.stop()
 
 				standby.deleteTopic("pay")
-				w.startCopier(source, standby).checkpoint()
+				w.startCaughtUp(source, standby)
 				standby.wantCopyOf(source, "pay")
 			})
 		})
@@ -192,8 +187,7 @@ func TestDivergenceOutlastsItsEvidence(t *testing.T) {
 func TestDivergenceOutlastsAnOutageOfTheCheckpoints(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startDivergenceTest()
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 		source.elect("pay", func(l *kafkaTopic) { divergences["other record"].change(source, l) })
 		c.heldBack(divergences["other record"].want)
 		c.stop()
@@ -230,8 +224,7 @@ func TestSourceThatHasCompactedTheLastRecordIsStillCompared(t *testing.T) {
 				source, standby := w.startKafka(), w.startSite(1)
 				source.createTopic("table", "cleanup.policy=compact")
 				source.produce("table", "a", "b", "c", "c")
-				c := w.startCopier(source, standby)
-				c.checkpoint()
+				c := w.startCaughtUp(source, standby)
 
 				source.elect("table", func(l *kafkaTopic) {
 					l.Truncate(1)
@@ -255,8 +248,7 @@ func TestSourceThatHasCompactedTheLastRecordIsStillCompared(t *testing.T) {
 // next.
 func TestBatchesOfTwoCopiersAreNotMixedUnnoticed(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startKafka(), w.startSite(1)
-		source.createTopic("pay")
+		source, standby := w.startKafkaWithPay()
 		source.produce("pay", "lost")
 
 		hold := func() (arrived, release chan struct{}, change func(*mirror.Config)) {
@@ -294,14 +286,12 @@ func TestBatchesOfTwoCopiersAreNotMixedUnnoticed(t *testing.T) {
 
 func TestHighWatermarkThatStepsBackIsAwaited(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startKafka(), w.startSite(1)
-		source.createTopic("pay")
+		source, standby := w.startKafkaWithPay()
 		source.edit("pay", func(l *kafkaTopic) {
 			l.Append(sourcelog.Transactional, 2, "a", "a")
 			l.Append(sourcelog.Commit, 2)
 		})
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		source.elect("pay", func(l *kafkaTopic) { l.codes[kmsg.ListOffsets] = kerr.OffsetNotAvailable })
 		c.heldBack("OFFSET_NOT_AVAILABLE")
@@ -335,8 +325,7 @@ func TestReplicasThatCompactDifferentlyDoNotDiverge(t *testing.T) {
 			b.Last = 1
 			l.End = 2
 		})
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		source.elect("table", func(l *kafkaTopic) {
 			l.Batches[0] = &whole
@@ -350,12 +339,10 @@ func TestReplicasThatCompactDifferentlyDoNotDiverge(t *testing.T) {
 
 func TestRecordsDeletedBeforeTheCopyAreLogged(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.produce("pay", 0, "a")
 		source.commit("billing", "pay", 1)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		w.net.Isolate("copier")
 		source.produce("pay", 0, "b", "c", "d")
@@ -387,8 +374,7 @@ func TestLagBeyondDeleteRetentionIsAWarning(t *testing.T) {
 			source.produce("stream", "a")
 			w.pause(downtime)
 
-			c := w.startCopier(source, standby)
-			c.checkpoint()
+			c := w.startCaughtUp(source, standby)
 			c.stop()
 			for _, p := range c.Progress().Partitions {
 				if status := standby.status(p.Topic); (status.Warning != "") != (warned && p.Topic == "table") || p.Warning != status.Warning {
@@ -489,8 +475,7 @@ func TestBadBatchStopsOnlyItsPartition(t *testing.T) {
 
 func TestCorruptionThatTheSourceReportsStopsThePartition(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startKafka(), w.startSite(1)
-		source.createTopic("pay")
+		source, standby := w.startKafkaWithPay()
 		source.produce("pay", "a")
 		source.edit("pay", func(l *kafkaTopic) { l.codes[kmsg.Fetch] = kerr.CorruptMessage })
 
@@ -551,12 +536,10 @@ func TestObstacleHoldsBackCheckpointAndPromotion(t *testing.T) {
 	for name, o := range obstacles {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
-				source, standby := w.startKafka(), w.startSite(1)
-				source.createTopic("pay")
+				source, standby := w.startKafkaWithPay()
 				source.produce("pay", "a")
 				source.commit("billing", "pay", 1)
-				c := w.startCopier(source, standby)
-				c.checkpoint()
+				c := w.startCaughtUp(source, standby)
 
 				remove := o.arrange(source, standby)
 				c.heldBack(o.want)
@@ -581,8 +564,7 @@ func TestObstacleHoldsBackCheckpointAndPromotion(t *testing.T) {
 
 func TestSourceThatReturnsAfterPromotionChangesNothing(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startKafka(), w.startSite(1)
-		source.createTopic("pay")
+		source, standby := w.startKafkaWithPay()
 		source.produce("pay", "a")
 		source.commit("billing", "pay", 0)
 
@@ -619,7 +601,7 @@ func TestSourceThatReturnsAfterPromotionChangesNothing(t *testing.T) {
 		// Failing back mirrors the other way.
 		standby.produce("pay", 0, "b")
 		old := w.startSite(1)
-		w.startCopier(standby, old).checkpoint()
+		w.startCaughtUp(standby, old)
 		old.wantCopyOf(standby, "pay")
 	})
 }

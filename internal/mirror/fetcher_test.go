@@ -12,7 +12,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/mirror"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
@@ -113,8 +112,7 @@ func TestBacklogDoesNotStarveOtherTopics(t *testing.T) {
 				for i := range backlogs {
 					source.createTopic(fmt.Sprint("bulk", i))
 				}
-				c := w.startCopier(source, standby)
-				c.checkpoint()
+				c := w.startCaughtUp(source, standby)
 
 				const paymentsPerFetch = 50
 				var fullFetches int
@@ -162,8 +160,7 @@ func TestBusyTopicDoesNotStarveLargeBatch(t *testing.T) {
 		for _, name := range []string{"a", "b", "c", "large"} {
 			source.createTopic(name)
 		}
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		source.setFetchDelay(100 * time.Millisecond)
 		source.change(func() {
@@ -185,16 +182,14 @@ func TestSlowRemoteStorageIsCopiedResumedAndPromoted(t *testing.T) {
 			source.produce(name, "1", "2")
 		}
 
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 		c.stop()
 		wantText(t, "log", c.log.String(), `msg="source is slow to return records; reading them separately" topic=a`)
 
 		source.produce("a", "3")
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 
-		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
-		w.must(err)
+		w.wantPromotionSucceeds(w.config(source, standby))
 		standby.wantStates("")
 		standby.wantCopyOf(source, topics...)
 	})
@@ -208,8 +203,7 @@ func TestStuckRemoteStorageIsReportedAndHoldsUpNoOtherTopic(t *testing.T) {
 		source.createTopic("archive")
 		source.createTopic("pay")
 		source.produce("archive", "1")
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		// Each payment must arrive within a long poll, and so before a slow read would time out.
 		var paid int64

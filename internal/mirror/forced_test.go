@@ -94,8 +94,7 @@ func TestRewindStopsAtTheLogStartOffset(t *testing.T) {
 func TestForcedPromotionKeepsCheckpointsThatItCannotRead(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startDivergenceTest()
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 		c.stop()
 
 		cfg := w.config(source, standby, selecting("pay,pya", ""))
@@ -164,9 +163,7 @@ func TestCheckpointInAChainIsThatOfTheFirstMirror(t *testing.T) {
 func TestCheckpointOfARestoredStandbyIsNotAheadOfItsRecords(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startDivergenceTest()
-		c := w.startCopier(source, standby)
-		c.checkpoint()
-		c.stop()
+		w.startCaughtUp(source, standby).stop()
 
 		// The partition has lost records, and the coordinator has not.
 		checkpoint := kadm.Offset{Topic: "pay", At: 9, LeaderEpoch: -1, Metadata: adminapi.Checkpoint{Time: time.Now().UnixMilli()}.Encode()}
@@ -187,8 +184,7 @@ func TestCheckpointOfARestoredStandbyIsNotAheadOfItsRecords(t *testing.T) {
 func TestForcedPromotionDistrustsACheckpointInTheFuture(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startDivergenceTest()
-		c := w.startCopier(source, standby, func(cfg *mirror.Config) { cfg.Now = func() time.Time { return time.Now().Add(time.Hour) } })
-		c.checkpoint()
+		w.startCaughtUp(source, standby, func(cfg *mirror.Config) { cfg.Now = func() time.Time { return time.Now().Add(time.Hour) } })
 
 		report := w.force(standby)
 		if !report.Checkpoint.IsZero() {

@@ -49,8 +49,7 @@ func (w *world) startPair(sourceNodes int) (source, standby *site, _ *copier) {
 	source.createTopic("pay", 1)
 	source.produce("pay", 0, "a")
 
-	c := w.startCopier(source, standby, selecting("pay|new", ""))
-	c.checkpoint()
+	c := w.startCaughtUp(source, standby, selecting("pay|new", ""))
 	return source, standby, c
 }
 
@@ -141,7 +140,7 @@ func TestPlannedPromotionWaitsForABatchThatCommitsLate(t *testing.T) {
 		source, standby := w.startSite(1, disk.option), w.startSite(1)
 		source.createTopic("pay", 1)
 		source.produce("pay", 0, "a")
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 
 		disk.stallOn("slow payment", 8*time.Second)
 		produced := make(chan error, 1)
@@ -158,11 +157,10 @@ func TestPlannedPromotionWaitsForABatchThatCommitsLate(t *testing.T) {
 
 func TestShareGroupGetsNoRecordOnTheSourceAfterAPromotion(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.createQueueOnPay()
 		source.produce("pay", 0, "a")
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 		w.wantPromotionSucceeds(w.config(source, standby))
 
 		onSource, onStandby := source.acknowledgeAll(kgo.AckAccept), standby.acknowledgeAll(kgo.AckAccept)
@@ -175,7 +173,7 @@ func TestShareGroupGetsNoRecordOnTheSourceAfterAPromotion(t *testing.T) {
 func TestPlannedPromotionWithoutAlterOnTheSourceChangesNothing(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startSecuredPair()
-		w.startCopier(source, standby, asCopierUser).checkpoint()
+		w.startCaughtUp(source, standby, asCopierUser)
 		source.join("billing", "pay") // the error must not wait for this member
 
 		began := time.Now()
@@ -193,7 +191,7 @@ func TestTopicIsHandedOverToOnlyOneCluster(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby, _ := w.startPair(1)
 		second := w.startSite(1)
-		w.startCopier(source, second).checkpoint()
+		w.startCaughtUp(source, second)
 
 		w.wantPromotionSucceeds(w.config(source, standby))
 		w.wantNotReady(source, second, "handed over to cluster "+standby.clusterID())
@@ -219,7 +217,7 @@ func TestFailedPromotionMakesTheSourceWritableAgain(t *testing.T) {
 func TestPromotionFromKafkaSaysThatWritesMustBeDenied(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startDivergenceTest()
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 
 		report, err := w.promote(w.config(source, standby), mirror.Promotion{})
 		w.must(err)
@@ -273,7 +271,7 @@ func (w *world) promoteFirstOfTwo() (source, standby *site) {
 	source, standby = w.startSite(1), w.startSite(1)
 	source.createTopic("first", 1)
 	source.createTopic("pay", 1)
-	w.startCopier(source, standby).checkpoint()
+	w.startCaughtUp(source, standby)
 
 	w.promoteUntilKilled(w.config(source, standby), names(string(adminapi.ConfirmHandover)))
 	standby.setState("first", adminapi.MirrorPromoted)

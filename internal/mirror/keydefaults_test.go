@@ -49,7 +49,7 @@ func TestMirrorTakesTheEarlierDefaultsOfItsSource(t *testing.T) {
 		source, standby := w.startSiteAtVersion5(), w.startSite(1)
 		source.createTopic("pay", 1, "dedup.by=header")
 		source.pay(0, 3)
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 		standby.awaitSettings(weakKeys + "producer.sequence.reuse=acknowledge retention.ms=604800000 dedup.keys.max=100000000")
 
 		w.must(source.Broker(1).Node().Finalize(t.Context(), nil))
@@ -62,12 +62,11 @@ func TestMirrorBelowVersion6TakesTheSafeDefaultsOfItsSource(t *testing.T) {
 		source, standby := w.startSite(1), w.startSiteAtVersion5()
 		source.createTopic("pay", 1, "dedup.by=header")
 		source.pay(0, 3)
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 		standby.awaitSettings(safeKeys + "dedup.conflict=reject dedup.missing=reject dedup.window.ms=2592000000 " +
 			"producer.sequence.reuse=reject retention.ms=-1")
 
-		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
-		w.must(err)
+		w.wantPromotionSucceeds(w.config(source, standby))
 		standby.wantPaid(0, 4, 1)
 	})
 }
@@ -76,9 +75,8 @@ func TestMirrorWithoutKeysGetsSafeOnesAfterItsPromotion(t *testing.T) {
 	inWorld(t, func(_ *testing.T, w *world) {
 		source, standby := w.startSiteAtVersion5(), w.startSite(1)
 		source.createTopic("pay", 1)
-		w.startCopier(source, standby).checkpoint()
-		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
-		w.must(err)
+		w.startCaughtUp(source, standby)
+		w.wantPromotionSucceeds(w.config(source, standby))
 
 		standby.alterTopic("pay", "dedup.by=header")
 		standby.awaitSettings(safeKeys + "dedup.conflict=reject dedup.missing=reject dedup.window.ms=2592000000")
@@ -89,7 +87,7 @@ func TestKeysFlagProtectsAMirrorOfEarlierDefaults(t *testing.T) {
 	inWorld(t, func(_ *testing.T, w *world) {
 		source, standby := w.startSiteAtVersion5(), w.startSite(1)
 		source.createTopic("pay", 1, "dedup.by=header")
-		w.startCopier(source, standby, withKeysFlag).checkpoint()
+		w.startCaughtUp(source, standby, withKeysFlag)
 		standby.awaitSettings(safeKeys + "dedup.conflict=dead-letter dedup.missing=store")
 	})
 }
@@ -111,7 +109,7 @@ func TestMirrorOfKafkaAcceptsRecordsWithoutAKey(t *testing.T) {
 				source, standby := w.startKafka(), c.start(w)
 				source.createTopic("pay")
 				source.produce("pay", "a", "b")
-				w.startCopier(source, standby, withKeysFlag, overriding("pay", c.overrides)).checkpoint()
+				w.startCaughtUp(source, standby, withKeysFlag, overriding("pay", c.overrides))
 				standby.awaitSettings(safeKeys + c.want)
 
 				_, err := w.promote(w.config(source, standby), mirror.Promotion{})

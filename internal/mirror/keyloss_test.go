@@ -100,8 +100,7 @@ func (s *site) recoverWithoutKeyRuns() {
 func (w *world) loseLearnedKeys(nodes int, lose func(*site)) (source, standby *site) {
 	source, standby = w.startSite(1), w.startSite(nodes)
 	source.createTopic("pay", 1, "segment.bytes=65536")
-	c := w.startCopier(source, standby, func(cfg *mirror.Config) { cfg.Interval = 5 * time.Second })
-	c.checkpoint()
+	c := w.startCaughtUp(source, standby, func(cfg *mirror.Config) { cfg.Interval = 5 * time.Second })
 
 	// The payments overtake the setting, so the standby's log has no keys frames for them.
 	source.alterTopic("pay", "dedup.by=key")
@@ -129,7 +128,7 @@ func TestMirrorLearnsKeysThatWereGivenUp(t *testing.T) {
 			inWorld(t, func(_ *testing.T, w *world) {
 				source, standby := w.loseLearnedKeys(loss.nodes, loss.lose)
 
-				w.startCopier(source, standby, rarely).checkpoint()
+				w.startCaughtUp(source, standby, rarely)
 				standby.wantDifferences("pay")
 				w.force(standby)
 				standby.wantPaid(0, 10, 0)
@@ -169,7 +168,7 @@ func TestMirrorCopiesOnWithCorruptLearnedKeys(t *testing.T) {
 		}
 
 		source.pay(10, 12)
-		w.startCopier(source, standby, rarely).checkpoint()
+		w.startCaughtUp(source, standby, rarely)
 		standby.wantCopyOf(source, "pay")
 	})
 }

@@ -53,11 +53,9 @@ func TestMirrorLearnsTheKeysOfRecordsThatOvertookTheirSettings(t *testing.T) {
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
-				source, standby := w.startSite(1), w.startSite(1)
-				source.createTopic("pay", 2, test.before...)
+				source, standby := w.startWithPay(2, test.before...)
 				source.pay(0, 10)
-				c := w.startCopier(source, standby, rarely)
-				c.checkpoint()
+				c := w.startCaughtUp(source, standby, rarely)
 
 				source.alterTopic("pay", test.changes...)
 				source.pay(10, 20)
@@ -86,9 +84,7 @@ func TestMirrorLearnsTheKeysOfItsWindowForALaterOverride(t *testing.T) {
 		old := &kgo.Record{Topic: "pay", Key: []byte("k0"), Value: []byte("v"), Timestamp: time.Now().Add(-25 * time.Hour)}
 		w.send(source.Kafka, old)
 		source.pay(1, 20)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
-		c.stop()
+		w.startCaughtUp(source, standby).stop()
 
 		w.startCopier(source, standby, overriding("pay", map[string]string{"dedup.by": "key"}))
 		w.await(func() string {
@@ -97,8 +93,7 @@ func TestMirrorLearnsTheKeysOfItsWindowForALaterOverride(t *testing.T) {
 			}
 			return ""
 		})
-		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
-		w.must(err)
+		w.wantPromotionSucceeds(w.config(source, standby))
 
 		standby.wantPaid(1, 20, 0)
 		standby.wantPaid(0, 1, 1)
@@ -107,10 +102,8 @@ func TestMirrorLearnsTheKeysOfItsWindowForALaterOverride(t *testing.T) {
 
 func TestPlannedPromotionWaitsUntilTheKeysAreLearned(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
-		c := w.startCopier(source, standby, rarely)
-		c.checkpoint()
+		source, standby := w.startWithPay(1)
+		c := w.startCaughtUp(source, standby, rarely)
 		source.alterTopic("pay", "dedup.by=key")
 		source.pay(0, 10)
 		c.reaches("pay", 0, 10)
@@ -132,13 +125,11 @@ func TestPlannedPromotionWaitsUntilTheKeysAreLearned(t *testing.T) {
 
 func TestKeysOfRecordsThatWereNeverCopiedAreADifference(t *testing.T) {
 	inWorld(t, func(_ *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1, "dedup.by=key", "dedup.window.ms=60000")
+		source, standby := w.startWithPay(1, "dedup.by=key", "dedup.window.ms=60000")
 		source.pay(0, 10)
 		source.deleteRecords("pay", 4)
 
-		c := w.startCopier(source, standby, func(cfg *mirror.Config) { cfg.Interval = 2 * time.Second })
-		c.checkpoint()
+		w.startCaughtUp(source, standby, func(cfg *mirror.Config) { cfg.Interval = 2 * time.Second })
 		standby.wantDifferences("pay", "keys: mirror pay lacks the idempotency keys of records that it does not have")
 		w.wantNotReady(source, standby, "lacks the idempotency keys")
 
@@ -149,18 +140,15 @@ func TestKeysOfRecordsThatWereNeverCopiedAreADifference(t *testing.T) {
 
 func TestEvictedKeysAreADifferenceUntilTheLimitIsRaised(t *testing.T) {
 	inWorld(t, func(_ *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1, "dedup.by=key")
+		source, standby := w.startWithPay(1, "dedup.by=key")
 		source.pay(0, 20)
 
-		c := w.startCopier(source, standby, overriding("pay", map[string]string{"dedup.keys.max": "5"}))
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby, overriding("pay", map[string]string{"dedup.keys.max": "5"}))
 		c.checkpoint()
 		standby.wantDifferences("pay", "mirror pay has evicted idempotency keys")
 		c.stop()
 
-		c = w.startCopier(source, standby, overriding("pay", map[string]string{"dedup.keys.max": "1000"}))
-		c.checkpoint()
+		c = w.startCaughtUp(source, standby, overriding("pay", map[string]string{"dedup.keys.max": "1000"}))
 		c.checkpoint()
 		standby.wantDifferences("pay")
 		w.force(standby)
@@ -170,18 +158,16 @@ func TestEvictedKeysAreADifferenceUntilTheLimitIsRaised(t *testing.T) {
 
 func TestMirrorLearnsExpiredKeysAgainForALongerWindow(t *testing.T) {
 	inWorld(t, func(_ *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1, "dedup.by=key")
+		source, standby := w.startWithPay(1, "dedup.by=key")
 		source.pay(0, 10)
-		c := w.startCopier(source, standby, rarely, overriding("pay", map[string]string{"dedup.window.ms": "60000"}))
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby, rarely, overriding("pay", map[string]string{"dedup.window.ms": "60000"}))
 		w.pause(150 * time.Second)
 		source.pay(10, 11)
 		c.checkpoint()
 		standby.wantDifferences("pay")
 		c.stop()
 
-		w.startCopier(source, standby, rarely, overriding("pay", map[string]string{"dedup.window.ms": "3600000"})).checkpoint()
+		w.startCaughtUp(source, standby, rarely, overriding("pay", map[string]string{"dedup.window.ms": "3600000"}))
 		w.force(standby)
 		standby.wantPaid(0, 11, 0)
 	})
@@ -192,8 +178,7 @@ func TestHealthyMirrorHasNoDifferenceInKeys(t *testing.T) {
 	for _, limit := range []string{"dedup.window.ms=60000", "dedup.keys.max=20"} {
 		t.Run(limit, func(t *testing.T) {
 			inWorld(t, func(_ *testing.T, w *world) {
-				source, standby := w.startSite(1), w.startSite(1)
-				source.createTopic("pay", 1, "dedup.by=key", "dedup.window.min.ms=0", limit)
+				source, standby := w.startWithPay(1, "dedup.by=key", "dedup.window.min.ms=0", limit)
 				source.pay(0, 1)
 				w.pause(35 * time.Second)
 
@@ -228,12 +213,9 @@ func TestOnlyAMirrorLearnsKeysOnRequest(t *testing.T) {
 
 func TestResendAfterALongOutageIsDropped(t *testing.T) {
 	inWorld(t, func(_ *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1, "dedup.by=header", "dedup.window.ms=60000")
+		source, standby := w.startWithPay(1, "dedup.by=header", "dedup.window.ms=60000")
 		source.pay(0, 10)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
-		c.stop()
+		w.startCaughtUp(source, standby).stop()
 
 		w.pause(5 * time.Minute)
 		if report := w.force(standby); len(report.Differences) > 0 {
@@ -251,8 +233,7 @@ func TestForcedPromotionListsKeysThatWentAfterTheCheckpoint(t *testing.T) {
 	for _, limit := range []string{"dedup.window.ms=60000", "dedup.keys.max=10"} {
 		t.Run(limit, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
-				source, standby := w.startSite(1), w.startSite(1)
-				source.createTopic("pay", 1, "dedup.by=header", "dedup.window.min.ms=0", limit)
+				source, standby := w.startWithPay(1, "dedup.by=header", "dedup.window.min.ms=0", limit)
 				source.pay(0, 10)
 				c := w.startCopier(source, standby, func(cfg *mirror.Config) { cfg.Interval = 5 * time.Minute })
 
@@ -274,12 +255,11 @@ func TestForcedPromotionListsKeysThatWentShortlyBeforeTheCheckpoint(t *testing.T
 	for age, listed := range map[time.Duration]bool{0: true, 5 * time.Minute: false} {
 		t.Run(age.String(), func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
-				source, standby := w.startSite(1), w.startSite(1)
-				source.createTopic("pay", 1, "dedup.by=header", "dedup.window.min.ms=0", "dedup.keys.max=10")
+				source, standby := w.startWithPay(1, "dedup.by=header", "dedup.window.min.ms=0", "dedup.keys.max=10")
 				source.pay(0, 10)
 				w.pause(age)
 				source.pay(10, 15)
-				w.startCopier(source, standby).checkpoint()
+				w.startCaughtUp(source, standby)
 
 				if got := w.force(standby).Differences; (len(got) > 0) != listed {
 					t.Errorf("differences = %v, want one: %t", got, listed)
@@ -291,14 +271,12 @@ func TestForcedPromotionListsKeysThatWentShortlyBeforeTheCheckpoint(t *testing.T
 
 func TestKeysOfAQuietSourceExpireAtAPlannedPromotion(t *testing.T) {
 	inWorld(t, func(_ *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1, "dedup.by=content", "dedup.window.ms=60000")
+		source, standby := w.startWithPay(1, "dedup.by=content", "dedup.window.ms=60000")
 		source.pay(0, 3)
-		w.startCopier(source, standby, func(cfg *mirror.Config) { cfg.Interval = 5 * time.Second }).checkpoint()
+		w.startCaughtUp(source, standby, func(cfg *mirror.Config) { cfg.Interval = 5 * time.Second })
 
 		w.pause(3 * time.Minute)
-		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
-		w.must(err)
+		w.wantPromotionSucceeds(w.config(source, standby))
 		standby.wantPaid(0, 3, 3)
 	})
 }

@@ -115,8 +115,7 @@ func TestMirrorKeepsWhatTheSourceGivesUp(t *testing.T) {
 		source.producePayments(0, 1000)
 		source.commit("billing", "pay", 100)
 		source.commit("audit", "pay", 900)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		source.giveUpThrough(712)
 		c.checkpoint()
@@ -131,7 +130,7 @@ func TestMirrorKeepsWhatTheSourceGivesUp(t *testing.T) {
 		}
 
 		c.stop()
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 		wantLosses(t, standby.status("pay").Differences)
 
 		report, err := w.promote(w.config(source, standby), mirror.Promotion{})
@@ -150,8 +149,7 @@ func TestKeptRecordsGoWhenTheSourceDeletesThem(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
 				source, standby := w.startLossTest()
 				source.producePayments(0, 20)
-				c := w.startCopier(source, standby)
-				c.checkpoint()
+				c := w.startCaughtUp(source, standby)
 				source.giveUpThrough(9)
 
 				// An erasure reaches the mirror although the source has nothing left to delete.
@@ -177,16 +175,14 @@ func TestRecordsGivenUpBeforeTheirCopyAreADifference(t *testing.T) {
 		const missed = "given up the offsets 5 to 9 before all of them were copied"
 		source, standby := w.startLossTest()
 		source.producePayments(0, 5)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 		c.stop()
 		source.producePayments(5, 20)
 		source.giveUpThrough(9)
 
 		// The second copier finds the checkpoint beyond the loss.
 		for range 2 {
-			c = w.startCopier(source, standby)
-			c.checkpoint()
+			c = w.startCaughtUp(source, standby)
 			c.checkpoint()
 			c.stop()
 			wantLosses(t, standby.status("pay").Differences, missed)
@@ -206,8 +202,7 @@ func TestLossDuringACheckpointIsADifference(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startLossTest()
 		source.producePayments(0, 5)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 		c.stop()
 		source.producePayments(5, 20)
 
@@ -241,7 +236,7 @@ func TestRecordsCopiedAfterTheLastCheckpointAreNotMissed(t *testing.T) {
 		c.stop()
 
 		source.giveUpThrough(9)
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 		wantLosses(t, standby.status("pay").Differences)
 		standby.wantRecords(0, 20)
 	})
@@ -253,14 +248,12 @@ func TestMirrorThatIsNewerThanALossIsHealthy(t *testing.T) {
 		source.producePayments(0, 20)
 		source.giveUpThrough(9)
 
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 		c.checkpoint()
 		if status := standby.status("pay"); status.Warning != "" || len(status.Differences) > 0 {
 			t.Fatalf("status = %+v, want no warning and no difference", status)
 		}
-		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
-		w.must(err)
+		w.wantPromotionSucceeds(w.config(source, standby))
 	})
 }
 
@@ -275,8 +268,7 @@ func TestMirrorKeepsAHoleOfACompactedSource(t *testing.T) {
 		source.producePayments(0, 5)
 		source.produce("pay", 0, "first"+large, paymentAt(6), "second"+large)
 		source.producePayments(8, 12)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 		w.pause(30 * interval)
 
 		loss := source.giveUp(6, ".prefix").Partition.Loss
@@ -298,8 +290,7 @@ func TestMirrorKeepsAnEndThatTheSourceGivesUp(t *testing.T) {
 		source, standby := w.startLossTest()
 		source.producePayments(0, 20)
 		source.commit("billing", "pay", 18)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		source.giveUp(15, ".log")
 		source.wantRecords(0, 15)
@@ -313,8 +304,7 @@ func TestRecordsThatTheStandbyGivesUpAreADifference(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startLossTest()
 		source.producePayments(0, 20)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		standby.giveUpThrough(9)
 		c.checkpoint()
@@ -337,9 +327,7 @@ func TestLossesOfTheStandbyShowWithoutACopier(t *testing.T) {
 	start := func(w *world) *site {
 		source, standby := w.startLossTest()
 		source.producePayments(0, 20)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
-		c.stop()
+		w.startCaughtUp(source, standby).stop()
 		source.StopAll()
 		return standby
 	}

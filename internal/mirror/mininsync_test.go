@@ -3,7 +3,6 @@ package mirror_test
 import (
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/mirror"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 )
 
@@ -17,13 +16,11 @@ func TestMinInSyncIsCopiedAndCapped(t *testing.T) {
 		source.createTopic("log", name+"=1")
 		source.createTopic("lowered", name+"=3")
 		source.produce("pay", "a")
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		source.edit("lowered", func(t *kafkaTopic) { t.settings[name] = new("1") })
 		c.checkpoint()
-		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
-		w.must(err)
+		w.wantPromotionSucceeds(w.config(source, standby))
 
 		for topic, want := range map[string]string{"pay": "3", "log": "2", "lowered": "2"} {
 			if got := standby.setting(topic, name); got != want {

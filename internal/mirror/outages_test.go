@@ -33,8 +33,7 @@ import (
 // Each copier dies one request later than the one before it.
 func TestCopierThatDiesAtAnyRequestIsResumed(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startKafka(), w.startSite(1)
-		source.createTopic("pay")
+		source, standby := w.startKafkaWithPay()
 
 		for n := int64(0); n < 70; n += testsize.Pick[int64](3, 1) {
 			source.edit("pay", func(l *kafkaTopic) {
@@ -57,15 +56,14 @@ func TestCopierThatDiesAtAnyRequestIsResumed(t *testing.T) {
 			}
 		}
 
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 		standby.wantCopyOf(source, "pay")
 	})
 }
 
 func TestCopierWaitsForClustersThatAreDown(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.produce("pay", 0, "a")
 		source.Stop(1)
 
@@ -104,8 +102,7 @@ func TestSilentBrokerDelaysOnlyItsPartitions(t *testing.T) {
 		source, standby := w.startSite(3), w.startSite(3)
 		const partitions = 6
 		source.createTopic("pay", partitions)
-		c := w.startCopier(source, standby, func(cfg *mirror.Config) { cfg.Timeout = 30 * time.Second })
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby, func(cfg *mirror.Config) { cfg.Timeout = 30 * time.Second })
 
 		// A poll that was in flight still returns the first record.
 		end := int64(0)
@@ -136,10 +133,8 @@ func TestSilentBrokerDelaysOnlyItsPartitions(t *testing.T) {
 // Neither a full fetch response nor the produce requests in flight pass within the timeout.
 func TestSlowLinkStillMakesProgress(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startKafka(), w.startSite(1)
-		source.createTopic("pay")
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		source, standby := w.startKafkaWithPay()
+		c := w.startCaughtUp(source, standby)
 
 		for _, link := range []memnet.Link{{source.address, "copier"}, {"copier", standby.Addr(1)}} {
 			w.net.SetFault(memnet.Fault{Rate: 100 << 10}, link)
@@ -155,8 +150,7 @@ func TestSlowLinkToOneBrokerStillMakesProgress(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startSite(3), w.startSite(1)
 		source.createTopic("pay", 3)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		link := memnet.Link{source.Addr(source.leaderOf("pay", 0)), "copier"}
 		w.net.SetFault(memnet.Fault{Rate: 100 << 10}, link)
@@ -178,12 +172,10 @@ func TestThrottledFetchesAreNoFailures(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
-				source, standby := w.startKafka(), w.startSite(1)
-				source.createTopic("pay")
+				source, standby := w.startKafkaWithPay()
 				source.produce("pay", "a")
 				source.change(func() { source.throttles = throttles })
-				c := w.startCopier(source, standby)
-				c.checkpoint()
+				c := w.startCaughtUp(source, standby)
 
 				source.produce("pay", slices.Repeat([]string{strings.Repeat("x", 20<<10)}, 20)...)
 				c.checkpoint()
@@ -203,11 +195,9 @@ func TestThrottledFetchesAreNoFailures(t *testing.T) {
 // A Kafka broker that has lost its controller does not learn that it no longer leads.
 func TestCopierLeavesADeposedLeaderThatStillResponds(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startKafka(), w.startSite(1)
-		source.createTopic("pay")
+		source, standby := w.startKafkaWithPay()
 		source.produce("pay", "a")
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		source.change(func() { source.deposed = true })
 		source.elect("pay", func(l *kafkaTopic) { l.produce("b") })
@@ -222,8 +212,7 @@ func TestCopierFollowsFailoversOnBothSides(t *testing.T) {
 		source, standby := w.startSite(3), w.startSite(3)
 		source.createTopic("pay", 3)
 		source.commit("billing", "pay", 0)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		offset := int64(0)
 		for _, s := range []*site{source, standby} {
@@ -257,8 +246,7 @@ func TestMirrorSurvivesReplicaMoves(t *testing.T) {
 		source, standby := w.startKafka(), w.startSite(3)
 		source.createTopic("pay")
 		source.edit("pay", func(l *kafkaTopic) { l.Start, l.End = 1<<32, 1<<32 })
-		c := w.startCopier(source, standby, func(cfg *mirror.Config) { cfg.Replication = 1 })
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby, func(cfg *mirror.Config) { cfg.Replication = 1 })
 
 		for range 3 {
 			target := standby.leaderOf("pay", 0)%3 + 1
@@ -285,8 +273,7 @@ func TestMirrorSurvivesReplicaMoves(t *testing.T) {
 func TestRestoredStandbyIsCopiedAgain(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startDivergenceTest()
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		disk := standby.backUp()
 		source.produce("pay", "c")
@@ -373,8 +360,7 @@ func TestFullDiskClearsWhenTheSourceDeletesRecords(t *testing.T) {
 		source := w.startKafka()
 		standby := w.startSite(1, func(_ int, cfg *broker.Config) { cfg.FS = disk })
 		source.createTopic("pay", "segment.bytes=1048576")
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		for range 20 {
 			source.produce("pay", strings.Repeat("x", 500<<10))
@@ -392,8 +378,7 @@ func TestFullDiskClearsWhenTheSourceDeletesRecords(t *testing.T) {
 // A backlog of several responses passes through the limits of the senders.
 func TestSlowDestinationLimitsWhatIsFetched(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startKafka(), w.startSite(1)
-		source.createTopic("pay")
+		source, standby := w.startKafkaWithPay()
 		const batches = 100
 		value := strings.Repeat("x", 900<<10)
 		for range batches {

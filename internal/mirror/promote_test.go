@@ -61,21 +61,18 @@ func (s *site) setState(topic string, state adminapi.MirrorState) {
 
 func TestPlannedPromotionWaitsUntilNothingIsLeft(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.createTopic("other", 1)
 		source.produce("pay", 0, "a", "b")
 		source.commit("billing", "pay", 1)
 		source.join("unrelated", "other")
 		pay := selecting("pay|new", "")
-		c := w.startCopier(source, standby, pay)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby, pay)
 		c.stop()
 
 		// Each step removes a reason to wait, and adds the next.
 		catchUp := func() {
-			c := w.startCopier(source, standby, pay)
-			c.checkpoint()
+			c := w.startCaughtUp(source, standby, pay)
 			c.stop()
 		}
 		undo := source.join("billing", "pay")
@@ -128,7 +125,7 @@ func TestPlannedPromotionNamesItsLastReason(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startDivergenceTest()
 		source.change(func() { source.groups["billing"].pending = true })
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 
 		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
 		if !errors.Is(err, mirror.ErrNotReady) {
@@ -146,10 +143,9 @@ func TestPlannedPromotionNamesItsLastReason(t *testing.T) {
 // accept-loss and restore --skip-corrupt can remove a mirror's oldest records, and copying only appends.
 func TestPlannedPromotionRejectsAMirrorThatLostItsOldestRecords(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.produce("pay", 0, "a", "b")
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 
 		copier := kadm.NewClient(standby.newClient(kgo.ClientID(adminapi.CopierClientID)))
 		deleted, err := copier.DeleteRecords(t.Context(), kadm.Offsets{"pay": {0: {Topic: "pay", At: 1}}})
@@ -162,7 +158,7 @@ func TestPlannedPromotionRejectsAMirrorThatLostItsOldestRecords(t *testing.T) {
 func TestPlannedPromotionNoticesAProducerThatStillRuns(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startDivergenceTest()
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 
 		const records = 20
 		go func() {
@@ -184,12 +180,11 @@ func TestPlannedPromotionNoticesAProducerThatStillRuns(t *testing.T) {
 func TestResumedPromotionNoticesAProducerThatStillRuns(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startDivergenceTest()
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 		standby.setState("pay", adminapi.MirrorSealed)
 
 		time.AfterFunc(time.Second, func() { source.produce("pay", "late") })
-		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
-		w.must(err)
+		w.wantPromotionSucceeds(w.config(source, standby))
 
 		w.pause(time.Second)
 		standby.wantCopyOf(source, "pay")
@@ -205,7 +200,7 @@ func TestPlannedPromotionUnsealsOnADifference(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
 				source, standby := w.startDivergenceTest()
-				w.startCopier(source, standby).checkpoint()
+				w.startCaughtUp(source, standby)
 
 				// The source changes between the first comparison and the seal.
 				changeOnce := sync.OnceFunc(func() { change(source) })
@@ -244,9 +239,7 @@ func TestPromotionThatDiesAtAnyRequestCanBeRepeated(t *testing.T) {
 					only := selecting(topic, "")
 					source.createTopic(topic)
 					source.produce(topic, "a")
-					c := w.startCopier(source, standby, only)
-					c.checkpoint()
-					c.stop()
+					w.startCaughtUp(source, standby, only).stop()
 
 					ctx, cancel := context.WithCancel(t.Context())
 					dialer, failed := w.failAfter(n, cancel)
@@ -283,8 +276,7 @@ func TestInterruptedPlannedPromotionConsidersOnlySealedMirrors(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startDivergenceTest()
 		source.createTopic("first")
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		// With only some mirrors sealed, nothing has been promoted, and the copier must go on.
 		standby.setState("pay", adminapi.MirrorSealed)
@@ -314,8 +306,7 @@ func TestForcedPromotionAsksFirstAndReportsFinalEnds(t *testing.T) {
 		source, standby := w.startDivergenceTest()
 		source.createTopic("keyed", "dedup.by=key")
 		source.createTopic("other")
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 		source.edit("other", func(l *kafkaTopic) { l.Append(sourcelog.Transactional, 5, "x", "x") })
 		c.heldBack("a transaction is open")
 		cfg := w.config(source, standby, selecting("pay|keyed", ""))
@@ -397,8 +388,7 @@ func TestResendAfterForcedPromotionStoresEachPaymentOnce(t *testing.T) {
 		source, standby := w.startSite(1), w.startSite(3)
 		source.createTopic("pay", paymentPartitions, "dedup.by=key", "dedup.scope=topic")
 		source.createTopic("receipts", 1)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		w.startCaughtUp(source, standby)
 
 		// An open transaction holds back the receipts but not the payments. Then the link fails
 		// too.

@@ -16,7 +16,7 @@ func TestPromotionNamesTheTopicsThatDeleteOldRecords(t *testing.T) {
 				source.createTopic("small", 1, "retention.bytes=1000000")
 				source.createTopic("table", 1, "retention.ms=604800000", "cleanup.policy=compact")
 				source.createTopic("week", 1, "retention.ms=604800000")
-				w.startCopier(source, standby).checkpoint()
+				w.startCaughtUp(source, standby)
 
 				report, err := w.promote(w.config(source, standby), how)
 				w.must(err)

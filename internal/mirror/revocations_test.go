@@ -58,8 +58,7 @@ func TestPlannedPromotionKeepsNothingThatWasRevokedAfterTheLastCheckpoint(t *tes
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startSecuredPair()
 		promotion := w.config(source, standby, asAdminUser)
-		c := w.startCopier(source, standby, asCopierUser, copyingACLs)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby, asCopierUser, copyingACLs)
 		for _, g := range revocable {
 			g.give(source)
 		}
@@ -98,7 +97,7 @@ func TestSecondCopierDoesNotTakeARevokedACLForTheStandbysOwn(t *testing.T) {
 
 		source.deleteACL("allow dismissed alter cluster")
 		source.createTopic("other", 1)
-		w.startCopier(source, standby, asCopierUser, copyingACLs, selecting("other", "")).checkpoint()
+		w.startCaughtUp(source, standby, asCopierUser, copyingACLs, selecting("other", ""))
 
 		w.wantPromotionFails(w.config(source, standby, asAdminUser), standby, "only the destination has", "User:dismissed")
 	})

@@ -17,8 +17,7 @@ func TestShareGroupGetsTheEffectiveValuesOfItsSource(t *testing.T) {
 		earlier := []string{
 			"share.auto.offset.reset=latest", "share.delivery.count.limit=5", "share.isolation.level=read_uncommitted", "share.retry.backoff.ms=0",
 		}
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 		standby.wantGroupConfigs("jobs", earlier...)
 
 		source.finalize(6)
@@ -53,7 +52,7 @@ func TestStandbyThatWouldDropFailedRecordsIsNotReady(t *testing.T) {
 		source.createTopic("pay", 1)
 		source.startShareGroup("jobs", "pay")
 
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 		w.wantPromotionFails(w.config(source, standby), standby, "share.delivery.count.limit=-1: this needs cluster version 6")
 	})
 }

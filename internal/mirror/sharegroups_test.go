@@ -47,8 +47,7 @@ func TestShareGroupKeepsItsBacklogThroughAPromotion(t *testing.T) {
 					source.produce(topic, 0, "a", "b", "c", "d")
 					source.moveShareGroup("workers", topic, 1)
 				}
-				c := w.startCopier(source, standby)
-				c.checkpoint()
+				c := w.startCaughtUp(source, standby)
 				standby.wantStartOffsets("workers", "other/0@1 pay/0@1")
 
 				source.moveShareGroup("workers", "pay", 2)
@@ -69,13 +68,11 @@ func TestShareGroupKeepsItsBacklogThroughAPromotion(t *testing.T) {
 // The source has deleted the records that its group has finished, but the copied group has not moved.
 func TestTrimStopsAtTheStartOffsetOfAShareGroup(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.createTopic("receipts", 1)
 		source.produce("pay", 0, "a", "b", "c")
 		source.moveShareGroup("workers", "pay", 1)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		source.begin("open", "receipts", "B", "C")
 		source.moveShareGroup("workers", "pay", 3)
@@ -88,8 +85,7 @@ func TestTrimStopsAtTheStartOffsetOfAShareGroup(t *testing.T) {
 
 func TestGroupOfAnotherTypeOnTheStandbyIsAnObstacle(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.produce("pay", 0, "a", "b")
 		source.commit("billing", "pay", 1)
 		source.moveShareGroup("both", "pay", 1)
@@ -117,13 +113,12 @@ func TestShareGroupWithoutReadableOffsetsIsADifference(t *testing.T) {
 		source, standby := w.startDivergenceTest()
 		standby.createTopic("local", 1)
 		standby.moveShareGroup("ours", "local", 0)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 		standby.wantDifferences("pay")
 
 		c.stop()
 		source.change(func() { source.groups["queue"] = &kafkaGroup{share: true} })
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 		const text = `offsets: share group "queue" is not copied`
 		standby.wantDifferences("pay", text)
 		w.wantNotReady(source, standby, text)
@@ -136,8 +131,7 @@ func TestShareGroupWithoutReadableOffsetsIsADifference(t *testing.T) {
 
 func TestShareGroupThatHasStartedInOnePartitionIsCopiedOnce(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 2)
+		source, standby := w.startWithPay(2)
 		source.produce("pay", 0, "a", "b")
 		source.moveShareGroup("workers", "pay", 1)
 
@@ -153,8 +147,7 @@ func TestShareGroupThatHasStartedInOnePartitionIsCopiedOnce(t *testing.T) {
 		c.checkpoint()
 		c.checkpoint()
 
-		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
-		w.must(err)
+		w.wantPromotionSucceeds(w.config(source, standby))
 		standby.wantStartOffsets("workers", "pay/0@1 pay/1@0")
 	})
 }
@@ -170,18 +163,16 @@ func TestShareGroupInAnUnselectedTopicWithoutALeaderHoldsNothingBack(t *testing.
 		source.moveShareGroup("workers", "scratch", 0)
 
 		source.Stop(source.leaderOf("scratch", 0))
-		w.startCopier(source, standby, selecting("pay", "")).checkpoint()
+		w.startCaughtUp(source, standby, selecting("pay", ""))
 		standby.wantStartOffsets("workers", "pay/0@1")
 	})
 }
 
 func TestForcedPromotionNamesATopicThatShareGroupsHaveNotReached(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.moveShareGroup("workers", "pay", 0)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 
 		source.begin("open", "pay", "undecided")
 		source.createTopic("new", 1)

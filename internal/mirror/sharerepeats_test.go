@@ -120,8 +120,7 @@ func TestSwitchOverRepeatsNoFinishedJob(t *testing.T) {
 		source.createTopic("pay", 1)
 		source.createQueueOnPay()
 		source.configureGroup("jobs", "share.retry.backoff.ms=0")
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 		source.workBehindOneJob(map[int64]kgo.AckStatus{5: kgo.AckReject, 9: 0})
 		source.producePayments(jobs, jobs+1)
 
@@ -160,7 +159,7 @@ func TestFinishedJobsAreCopiedWithTheDocumentedACLs(t *testing.T) {
 		source.startShareGroup("jobs", "pay")
 		source.workBehindOneJob(nil)
 
-		w.startCopier(source, standby, asCopierUser).checkpoint()
+		w.startCaughtUp(source, standby, asCopierUser)
 		w.switchOver(w.config(source, standby, asAdminUser))
 		standby.wantWork("0#2")
 	})
@@ -168,14 +167,13 @@ func TestFinishedJobsAreCopiedWithTheDocumentedACLs(t *testing.T) {
 
 func TestSwitchOverLeavesAWaitingDeadLetterToTheStandby(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.createQueueOnPay()
 		source.configureGroup("jobs", "share.retry.backoff.ms=0")
 		source.alterTopic("dlq.jobs", "errors.deadletterqueue.group.enable=false")
 		source.workBehindOneJob(map[int64]kgo.AckStatus{5: kgo.AckReject})
 
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 		w.switchOver(w.config(source, standby), "await their dead letters")
 		standby.alterTopic("dlq.jobs", "errors.deadletterqueue.group.enable=true")
 		standby.wantWork("0#2")
@@ -198,8 +196,7 @@ func (s *site) retryDeadLetters() (string, error) {
 
 func TestSwitchOverRepeatsNoRetry(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.createQueueOnPay()
 		source.configureGroup("jobs", "share.retry.backoff.ms=0")
 		c := w.startCopier(source, standby)
@@ -255,7 +252,7 @@ func TestSwitchOverCarriesThousandsOfScatteredJobs(t *testing.T) {
 		}
 		worker.Close()
 
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 		w.switchOver(w.config(source, standby))
 		standby.configureGroup("jobs", "share.retry.backoff.ms=0")
 
@@ -291,8 +288,7 @@ func TestStandbyFollowsAQueueThatChangesAfterAnInterruptedPromotion(t *testing.T
 					source, standby := w.startSite(1), w.startSite(1)
 					source.startJobs()
 					source.configureGroup("jobs", "share.retry.backoff.ms=0")
-					c := w.startCopier(source, standby)
-					c.checkpoint()
+					c := w.startCaughtUp(source, standby)
 					standby.setState("pay", adminapi.MirrorSealed)
 					tc.change(source)
 
@@ -312,13 +308,10 @@ func TestStandbyFollowsAQueueThatChangesAfterAnInterruptedPromotion(t *testing.T
 
 func TestPlannedPromotionWaitsForFinishedJobsThatAreNotCopied(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.startShareGroup("jobs", "pay")
 		source.workBehindOneJob(map[int64]kgo.AckStatus{7: 0})
-		c := w.startCopier(source, standby)
-		c.checkpoint()
-		c.stop()
+		w.startCaughtUp(source, standby).stop()
 
 		source.work(map[int64]kgo.AckStatus{0: 0})
 		w.wantPromotionFails(w.config(source, standby), standby, `the finished records of share group "jobs" are not copied yet`)
@@ -328,8 +321,7 @@ func TestPlannedPromotionWaitsForFinishedJobsThatAreNotCopied(t *testing.T) {
 // A worker that has missed its heartbeats is no member any more, but keeps its locks.
 func TestPlannedPromotionWaitsForAJobThatIsLockedWithoutAMember(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.startShareGroup("jobs", "pay")
 		source.producePayments(0, 1)
 		topics, err := source.Admin.ListTopics(t.Context(), "pay")
@@ -342,7 +334,7 @@ func TestPlannedPromotionWaitsForAJobThatIsLockedWithoutAMember(t *testing.T) {
 		fetch.Topics = []kmsg.ShareFetchRequestTopic{{TopicID: topics["pay"].ID, Partitions: make([]kmsg.ShareFetchRequestTopicPartition, 1)}}
 		_, err = fetch.RequestWith(t.Context(), worker)
 		w.must(err)
-		w.startCopier(source, standby).checkpoint()
+		w.startCaughtUp(source, standby)
 
 		promoted := make(chan error, 1)
 		go func() {
@@ -394,7 +386,7 @@ func TestSwitchOverBelowClusterVersion6SaysThatJobsMayRepeat(t *testing.T) {
 					source.configureGroup(group, "share.delivery.count.limit=5")
 				}
 
-				w.startCopier(source, standby).checkpoint()
+				w.startCaughtUp(source, standby)
 				w.switchOver(w.config(source, standby), `"jobs" continues at its oldest unfinished record of pay, `+
 					"so finished records may be delivered again: "+reason)
 				standby.wantWork(firstDeliveries(jobs))
@@ -406,8 +398,7 @@ func TestSwitchOverBelowClusterVersion6SaysThatJobsMayRepeat(t *testing.T) {
 // The standby may lack what the workers have written for the finished jobs.
 func TestForcedPromotionRewindsFinishedJobsThatAreAheadOfAnotherCopier(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.createTopic("receipts", 1)
 		source.startShareGroup("jobs", "pay")
 		input := w.startCopier(source, standby, selecting("pay", ""))
@@ -431,8 +422,7 @@ func TestFinishedJobsThatTheStandbyLosesHideNoNewOnes(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startSite(1), w.startSite(1)
 		source.startJobs()
-		c := w.startCopier(source, standby)
-		c.checkpoint()
+		c := w.startCaughtUp(source, standby)
 		w.switchOver(w.config(source, standby))
 		c.stop()
 
@@ -451,13 +441,10 @@ func TestFinishedJobsThatTheStandbyLosesHideNoNewOnes(t *testing.T) {
 func TestForcedPromotionDropsFinishedJobsBeyondTheMirror(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		const kept = 15
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
+		source, standby := w.startWithPay(1)
 		source.startShareGroup("jobs", "pay")
 		source.producePayments(0, kept)
-		c := w.startCopier(source, standby)
-		c.checkpoint()
-		c.stop()
+		w.startCaughtUp(source, standby).stop()
 
 		source.producePayments(kept, jobs)
 		source.work(map[int64]kgo.AckStatus{0: 0})

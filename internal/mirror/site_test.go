@@ -130,6 +130,21 @@ func (w *world) startSite(nodes int, options ...brokertest.Option) *site {
 	return s
 }
 
+// startWithPay starts two single nodes, of which the source has the topic pay.
+func (w *world) startWithPay(partitions int32, settings ...string) (source, standby *site) {
+	w.t.Helper()
+	source, standby = w.startSite(1), w.startSite(1)
+	source.createTopic("pay", partitions, settings...)
+	return source, standby
+}
+
+// startKafkaWithPay is startWithPay for a fake Kafka as the source.
+func (w *world) startKafkaWithPay() (*kafka, *site) {
+	source, standby := w.startKafka(), w.startSite(1)
+	source.createTopic("pay")
+	return source, standby
+}
+
 func (s *site) connect() {
 	timeouts := adminclient.Timeouts{Request: 30 * time.Second, Leader: 5 * time.Second, Retry: 10 * time.Second}
 	s.Client = adminclient.New(s.newClient(append(adminclient.Options(), kgo.RecordPartitioner(kgo.ManualPartitioner()))...), timeouts)
@@ -467,6 +482,14 @@ func (w *world) startCopier(source, destination endpoint, changes ...func(*mirro
 			w.t.Logf("log of a copier:\n%s", c.log.String())
 		}
 	})
+	return c
+}
+
+// startCaughtUp starts a copier, and waits for its first checkpoint.
+func (w *world) startCaughtUp(source, destination endpoint, changes ...func(*mirror.Config)) *copier {
+	w.t.Helper()
+	c := w.startCopier(source, destination, changes...)
+	c.checkpoint()
 	return c
 }
 
