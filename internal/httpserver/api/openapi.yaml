@@ -958,7 +958,7 @@ components:
         conflicts:
           type: object
           nullable: true
-          description: What had a known idempotency key and another payload. Null from a node of release 0.3.0.
+          description: What had a known idempotency key and another payload.
           required: [dropped_records, rejected_batches]
           properties:
             dropped_records: {type: integer, format: int64, description: "Whether or not `__dedup_conflicts` has them. They are among the `records` of `known_keys`."}
@@ -1502,14 +1502,14 @@ components:
         time: {type: string, format: date-time, description: When the topic became read-only.}
     Promotion:
       type: object
-      description: Present if the topic was a mirror, unless a node of release 0.4.0 has promoted it.
+      description: Present if the topic was a mirror, and remembers its promotion.
       required: [source_cluster_id, source_topic_id, time, checkpoint, forced]
       properties:
         source_cluster_id: {type: string}
         source_topic_id: {type: string}
         time: {type: string, format: date-time, description: When the topic was promoted.}
         checkpoint: {type: string, format: date-time, nullable: true, description: "The topic had every record that the source had acknowledged by then. Null if a partition had no checkpoint, or if it is unknown."}
-        forced: {type: boolean, nullable: true, description: "Whether records that the source acknowledged after the checkpoint may be missing. Null if the command of release 0.4.0 has promoted the topic."}
+        forced: {type: boolean, nullable: true, description: "Whether records that the source acknowledged after the checkpoint may be missing. Null if the topic does not remember that."}
     Partition:
       type: object
       required: [partition, leader, replicas, in_sync_replicas, begin_offset, end_offset, bytes, offline_replicas, corrupt_replicas]

@@ -316,8 +316,9 @@ type lookupResult struct {
 	err   error
 }
 
-// sharedLookUp is recordclient.LookUp with one request for concurrent calls. That request is sent after
-// they have all begun, so the result is as current as that of a call's own. It must not be modified.
+// sharedLookUp is recordclient.LookUp with one request for concurrent calls. That request is sent
+// after they have all begun, so the result is as current as that of a call's own. It must not be
+// modified.
 func (w *Writer) sharedLookUp(ctx context.Context, caller *Caller, name string, confirmed bool) (*topic, error) {
 	type slot = atomic.Pointer[lookupResult]
 	var own slot

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// smallFrameBytesMax is above any fetch response that has no batch larger than recordclient.FetchBytes.
+	// smallFrameBytesMax is above any fetch response whose first batch is within its limit.
 	smallFrameBytesMax = 2 * recordclient.FetchBytes
 	// frameBytesMax is above a response with the largest batch that a topic can allow.
 	frameBytesMax = 130 << 20

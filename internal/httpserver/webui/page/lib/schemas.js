@@ -85,8 +85,7 @@
  * @property {number} fetched_bytes
  * @property {{ count: number, buckets: { le_ms: number, count: number }[] }} produce_latency
  * @property {{ cause: string, batches: number, records: number }[]} duplicates
- * @property {{ dropped_records: number, rejected_batches: number } | null} conflicts null from a node
- *   of release 0.3.0
+ * @property {{ dropped_records: number, rejected_batches: number } | null} conflicts
  * @property {{ patched_ranges: number, patched_snapshots: number, rebuilt_replicas: number }} repairs
  */
 
