@@ -11,7 +11,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
-	"golang.org/x/term"
 
 	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
@@ -131,4 +130,8 @@ func fileSize(f *os.File) (bytes int64, regular bool) {
 	return info.Size(), true
 }
 
-func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
+// isTerminal reports whether f is a terminal, the only kind of file with a window size.
+func isTerminal(f *os.File) bool {
+	_, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
+	return err == nil
+}

@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
+	"golang.org/x/sys/unix"
 
 	"github.com/oncemq/oncemq/internal/base/secret"
 )
@@ -49,27 +49,37 @@ func ReadPasswordFile(path string) (secret.Value, error) {
 	return secret.Read(f)
 }
 
+// hideInput turns off the echo of the terminal on stdin, until restore is called.
+//
+// ReadPassword of golang.org/x/term does that only once it reads, so the terminal would show a
+// password that a script types as soon as it sees the prompt.
+func hideInput() (restore func(), err error) {
+	fd := int(os.Stdin.Fd())
+	before, err := unix.IoctlGetTermios(fd, getTermios)
+	if err != nil {
+		return nil, err
+	}
+	hidden := *before
+	hidden.Lflag = hidden.Lflag&^unix.ECHO | unix.ECHONL
+	return func() { _ = unix.IoctlSetTermios(fd, setTermios, before) }, unix.IoctlSetTermios(fd, setTermios, &hidden)
+}
+
 // readPassword reads a password from In. On a terminal it asks for it without an echo, twice if the
 // password is new.
 func (e Env) readPassword(ctx context.Context, user string, isNew bool) (secret.Value, error) {
 	if !e.InTerminal {
 		return e.readPipedPassword(ctx)
 	}
-
-	// term.ReadPassword turns the echo back on only if it returns, which it does not after Ctrl-C.
-	fd := int(os.Stdin.Fd())
-	state, err := term.GetState(fd)
+	restore, err := hideInput()
 	if err != nil {
-		return secret.Value{}, fmt.Errorf("read the terminal's settings: %w", err)
+		return secret.Value{}, fmt.Errorf("turn the terminal's echo off: %w", err)
 	}
-	defer func() { _ = term.Restore(fd, state) }()
-
-	read := func() ([]byte, error) { return term.ReadPassword(fd) }
-	text, err := e.ask(ctx, fmt.Sprintf("Password for %q: ", user), read)
+	defer restore()
+	text, err := e.askLine(ctx, fmt.Sprintf("Password for %q: ", user))
 	if err != nil || !isNew || text == "" {
 		return secret.New(text), err
 	}
-	again, err := e.ask(ctx, "Repeat the password: ", read)
+	again, err := e.askLine(ctx, "Repeat the password: ")
 	if err == nil && again != text {
 		err = errors.New("the passwords differ")
 	}

@@ -39,39 +39,35 @@ func (e Env) ConfirmAlways(ctx context.Context, consequences, question string) e
 
 // Ask shows a prompt and returns the line that the user types, without surrounding space.
 func (e Env) Ask(ctx context.Context, prompt string) (string, error) {
-	line, err := e.ask(ctx, prompt, e.readLine)
+	line, err := e.askLine(ctx, prompt)
 	return strings.TrimSpace(line), err
 }
 
-// readLine does not read ahead, which would take the response to the next prompt.
-func (e Env) readLine() (line []byte, err error) {
-	for b := make([]byte, 1); len(line) < blockBytes && !bytes.HasSuffix(line, []byte("\n")); line = append(line, b[0]) {
-		if _, err = io.ReadFull(e.In, b); err != nil {
-			break
-		}
-	}
-	return line, err
-}
-
-// ask shows a prompt, and returns what read returns.
-func (e Env) ask(ctx context.Context, prompt string, read func() ([]byte, error)) (line string, err error) {
+// askLine is Ask that removes only the line ending.
+func (e Env) askLine(ctx context.Context, prompt string) (string, error) {
 	if _, err := io.WriteString(e.Prompt, prompt); err != nil {
 		return "", err
 	}
-
-	typed := make(chan string, 1)
+	typed := make(chan []byte, 1)
 	go func() { // Ctrl-C does not interrupt a read
-		line, _ := read() // the end of the input also ends the response
-		typed <- string(line)
+		// Reading ahead would take the response to the next prompt.
+		var line []byte
+		for b := make([]byte, 1); len(line) < blockBytes && !bytes.HasSuffix(line, []byte("\n")); line = append(line, b[0]) {
+			if _, err := io.ReadFull(e.In, b); err != nil {
+				break
+			}
+		}
+		typed <- line
 	}()
+	var line []byte
+	var err error
 	select {
 	case line = <-typed:
 	case <-ctx.Done():
 		err = ErrInterrupted
 	}
-
-	if !strings.HasSuffix(line, "\n") {
+	if !bytes.HasSuffix(line, []byte("\n")) {
 		_, _ = fmt.Fprintln(e.Prompt)
 	}
-	return line, err
+	return strings.TrimRight(string(line), "\r\n"), err
 }
