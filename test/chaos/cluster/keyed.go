@@ -53,7 +53,8 @@ type keyedTopic struct {
 // createKeyed creates the topics of --keys.
 func (c *chaosTest) createKeyed(ctx context.Context) error {
 	for _, settings := range []map[string]string{
-		{"dedup.by": "header", "cleanup.policy": "compact", "max.compaction.lag.ms": "2000"},
+		// The copies of an idempotency key have different record keys, which makes them conflicts.
+		{"dedup.by": "header", "dedup.conflict": "drop", "cleanup.policy": "compact", "max.compaction.lag.ms": "2000"},
 		{"dedup.by": "content", "segment.ms": "2000"},
 	} {
 		by := settings["dedup.by"]

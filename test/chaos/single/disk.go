@@ -44,8 +44,7 @@ type disk struct {
 	ballast string // path of a file that does not belong to the broker
 }
 
-// useSmallDisk puts the broker's data on the small file system. After a failure the data is copied to
-// the working directory, because a tmpfs disappears with this process.
+// useSmallDisk puts the broker's data on the small file system.
 func (c *chaosTest) useSmallDisk() error {
 	dir := c.cfg.dir
 	if c.cfg.diskMiB > 0 {
@@ -63,7 +62,12 @@ func (c *chaosTest) useSmallDisk() error {
 	if total > maxDiskBytes {
 		return fmt.Errorf("the file system of %s has %s; the limit is %s", dir, mebibytes(total), mebibytes(maxDiskBytes))
 	}
+	return c.putDataIn(dir)
+}
 
+// putDataIn creates the data directory. After a failure it is copied to the working directory, because
+// a tmpfs disappears with this process.
+func (c *chaosTest) putDataIn(dir string) error {
 	// A successful run removes its data directory, so that must be its own.
 	c.data = filepath.Join(dir, "data")
 	if err := os.Mkdir(c.data, 0o700); err != nil {

@@ -5,11 +5,15 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
+	"github.com/oncemq/oncemq/test/internal/fakebroker"
 )
 
 // A run over a perfect network has no violations but must still fail, because it tests nothing.
@@ -35,5 +39,23 @@ func TestRunWithoutFaultsIsInconclusive(t *testing.T) {
 	}
 	if !strings.Contains(out.String(), "500 records read: 0 lost, 0 duplicate, 0 phantom, 0 reordered, 0 at a wrong offset") {
 		t.Errorf("printed:\n%s", out.String())
+	}
+}
+
+func TestFailedRunCopiesTheDataFromTheSmallDisk(t *testing.T) {
+	c := &chaosTest{Run: chaos.New("single", io.Discard)}
+	c.Dir = filepath.Join(t.TempDir(), "work")
+
+	err := c.Do(func() error {
+		if err := c.putDataIn(t.TempDir()); err != nil {
+			return err
+		}
+		c.Violate("lost")
+		return os.WriteFile(filepath.Join(c.data, "file"), nil, 0o600)
+	})
+
+	fakebroker.WantError(t, err, "lost")
+	if _, err := os.Stat(c.Path("node-1/file")); err != nil {
+		t.Error(err)
 	}
 }
