@@ -130,6 +130,6 @@ linters:
       - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|tools/(verify|bench|localcluster)|broker))/|^internal/cli/cmdutil/env\.go'
         linters: [forbidigo]
         text: comes in through the constructor
-      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/(clientsecurity|keylookup|schemaregistry)|testutil|tools|broker|cli|server|httpserver|httplimit|adminclient|mirror|outbox|checklist/collect|security/(audit|oauth)|coordination|consumergroup/coordinator|transaction/txncalls|cluster/(admin|admission|backupsource|bootstrap|cleaning|deadletter|keycalls|leadercall|leadership|metaclient|moves|node|peers|producerids|reclaim|repair|transport)))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/(clientsecurity|keylookup|schemaregistry)|testutil|tools|broker|cli|server|httpserver|httplimit|adminclient|recordclient|mirror|outbox|checklist/collect|security/(audit|oauth)|coordination|consumergroup/coordinator|transaction/txncalls|cluster/(admin|admission|backupsource|bootstrap|cleaning|deadletter|keycalls|leadercall|leadership|metaclient|moves|node|peers|producerids|reclaim|repair|transport)))/'
         linters: [forbidigo]
         text: the core has no timers
