@@ -18,8 +18,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/sections"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/pacing"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -125,7 +125,7 @@ type restorer struct {
 // it.
 type restoredLog struct {
 	*storedLog
-	loss raftlog.Loss
+	loss offlinelog.Loss
 	keyLoss
 }
 

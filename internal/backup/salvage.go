@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/replication/sections"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -78,10 +79,10 @@ func (r *restorer) isCompacted(l storedLog) bool {
 }
 
 // lossOf returns the records of was that are not in kept.
-func lossOf(was, kept storedLog) raftlog.Loss {
-	return raftlog.Loss{
-		Head:      raftlog.OffsetRange{First: min(was.LogStart, kept.LogStart), Next: kept.LogStart},
-		Tail:      raftlog.OffsetRange{First: kept.End.Offset, Next: was.End.Offset},
+func lossOf(was, kept storedLog) offlinelog.Loss {
+	return offlinelog.Loss{
+		Head:      offlinelog.OffsetRange{First: min(was.LogStart, kept.LogStart), Next: kept.LogStart},
+		Tail:      offlinelog.OffsetRange{First: kept.End.Offset, Next: was.End.Offset},
 		Truncates: kept.End != was.End || len(kept.Segments) == 0 && len(was.Segments) > 0,
 	}
 }
@@ -100,8 +101,8 @@ func (r *restorer) settle(l *restoredLog, w *groupWriter) error {
 		FS: w.fs, Dir: w.groupDir(l.Group), Identity: w.id, State: w.state, SameBoot: true,
 		Sections: sections.Schema, RecordsLostRange: view.Version() >= metadata.Version5, LearnsKeys: view.LearnsKeys(t),
 	}
-	return raftlog.Settle(cfg, lossrules.Rules{Version: t.Rules}, l.loss, l.corrupt, func(forgotten []raftlog.OffsetRange) {
-		l.forgotten = raftlog.Subtract(slices.Concat(l.forgotten, forgotten), nil)
+	return offlinelog.Settle(cfg, lossrules.Rules{Version: t.Rules}, l.loss, l.corrupt, func(forgotten []offlinelog.OffsetRange) {
+		l.forgotten = offlinelog.Subtract(slices.Concat(l.forgotten, forgotten), nil)
 	})
 }
 
@@ -179,10 +180,10 @@ func (r *restorer) newestSegments(ctx context.Context, l storedLog) (storedLog, 
 // keyLoss is what a restore with RestoreOptions.SkipCorrupt loses of a partition's key runs.
 type keyLoss struct {
 	// corrupt are the offsets of the runs that are left out.
-	corrupt []raftlog.OffsetRange
+	corrupt []offlinelog.OffsetRange
 	// forgotten are the offsets of records that are not lost, but whose keys the restored log cannot
 	// supply.
-	forgotten []raftlog.OffsetRange
+	forgotten []offlinelog.OffsetRange
 }
 
 // salvageKeys removes the corrupt runs from kept, which is what remains of was.
@@ -191,7 +192,7 @@ func (r *restorer) salvageKeys(ctx context.Context, was storedLog, kept *storedL
 		kept.Keys = storedKeys{}
 		end := max(kept.End.Offset, was.LogStart)
 		if len(was.Keys.Runs) > 0 && was.Keys.Runs[0].First < end {
-			loss.forgotten = []raftlog.OffsetRange{{First: was.Keys.Runs[0].First, Next: end}}
+			loss.forgotten = []offlinelog.OffsetRange{{First: was.Keys.Runs[0].First, Next: end}}
 		}
 		return loss, nil
 	}
@@ -202,17 +203,17 @@ func (r *restorer) salvageKeys(ctx context.Context, was storedLog, kept *storedL
 		case err == nil:
 			kept.Keys.Runs = append(kept.Keys.Runs, f)
 		case isDamage(err):
-			loss.corrupt = append(loss.corrupt, raftlog.OffsetRange{First: f.First, Next: f.Next})
+			loss.corrupt = append(loss.corrupt, offlinelog.OffsetRange{First: f.First, Next: f.Next})
 		default:
 			return loss, err
 		}
 	}
 
-	restorable := raftlog.OffsetRange{First: kept.logNeededFrom(), Next: max(was.End.Offset, was.Keys.KeysEnd)}
-	skipped := raftlog.OffsetRange{First: was.LogStart, Next: kept.LogStart}
-	loss.forgotten = raftlog.Subtract(loss.corrupt, []raftlog.OffsetRange{skipped, restorable})
+	restorable := offlinelog.OffsetRange{First: kept.logNeededFrom(), Next: max(was.End.Offset, was.Keys.KeysEnd)}
+	skipped := offlinelog.OffsetRange{First: was.LogStart, Next: kept.LogStart}
+	loss.forgotten = offlinelog.Subtract(loss.corrupt, []offlinelog.OffsetRange{skipped, restorable})
 	if r.DryRun {
-		loss.forgotten = raftlog.Subtract(slices.Concat(loss.forgotten, r.learnedKeysAtRisk(was, loss.corrupt)), []raftlog.OffsetRange{skipped})
+		loss.forgotten = offlinelog.Subtract(slices.Concat(loss.forgotten, r.learnedKeysAtRisk(was, loss.corrupt)), []offlinelog.OffsetRange{skipped})
 	}
 	return loss, nil
 }
@@ -220,13 +221,13 @@ func (r *restorer) salvageKeys(ctx context.Context, was storedLog, kept *storedL
 // learnedKeysAtRisk returns the offsets whose keys a topic with learned keys may lose with
 // its corrupt runs. Only settle can tell whether they were learned, in which case the log has no
 // keys frames for them. A mirror then gives up its older keys too.
-func (r *restorer) learnedKeysAtRisk(l storedLog, corrupt []raftlog.OffsetRange) []raftlog.OffsetRange {
+func (r *restorer) learnedKeysAtRisk(l storedLog, corrupt []offlinelog.OffsetRange) []offlinelog.OffsetRange {
 	view := r.state.View()
 	topic, _ := view.ByID(l.TopicID)
 
 	switch {
 	case len(corrupt) > 0 && view.LearnsKeys(topic):
-		return []raftlog.OffsetRange{{Next: corrupt[len(corrupt)-1].Next}}
+		return []offlinelog.OffsetRange{{Next: corrupt[len(corrupt)-1].Next}}
 	case topic.MayHaveLearnedKeys() && view.Version() >= metadata.Version5:
 		return corrupt
 	}

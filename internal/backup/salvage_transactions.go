@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -26,7 +27,7 @@ type UndecidedTransaction struct {
 
 // salvageTransactions returns the transactions that are open at the end of kept, which is what
 // remains of was. Each has its marker, if the corrupt files after that end still prove it.
-func (r *restorer) salvageTransactions(ctx context.Context, was, kept storedLog) ([]raftlog.Transaction, error) {
+func (r *restorer) salvageTransactions(ctx context.Context, was, kept storedLog) ([]offlinelog.Transaction, error) {
 	if len(kept.Segments) == 0 || kept.End == was.End {
 		return nil, nil
 	}

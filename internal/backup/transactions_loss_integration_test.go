@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -34,14 +34,14 @@ func TestSkipCorruptKeepsOrNamesEveryCommittedRecord(t *testing.T) {
 			t.Errorf("undecided = %+v, although every marker is proven", plan.Undecided)
 		}
 
-		kept := raftlog.OffsetRange{First: 0, Next: batch.Offset(plan.Skipped[0].From)}
+		kept := offlinelog.OffsetRange{First: 0, Next: batch.Offset(plan.Skipped[0].From)}
 		if kept.Len() == 0 {
-			kept = raftlog.OffsetRange{First: batch.Offset(plan.Skipped[0].To), Next: batch.Offset(len(h.batches))}
+			kept = offlinelog.OffsetRange{First: batch.Offset(plan.Skipped[0].To), Next: batch.Offset(len(h.batches))}
 		}
-		var undecided []raftlog.Transaction
+		var undecided []offlinelog.Transaction
 		for _, u := range plan.Undecided {
-			offsets := raftlog.OffsetRange{First: batch.Offset(u.From), Next: batch.Offset(u.To)}
-			undecided = append(undecided, raftlog.Transaction{Producer: batch.ProducerID(u.ProducerID), Offsets: offsets})
+			offsets := offlinelog.OffsetRange{First: batch.Offset(u.From), Next: batch.Offset(u.To)}
+			undecided = append(undecided, offlinelog.Transaction{Producer: batch.ProducerID(u.ProducerID), Offsets: offsets})
 		}
 
 		disk := memfs.New()

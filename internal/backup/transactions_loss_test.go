@@ -16,7 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -141,7 +141,7 @@ func (h history) forEachCorruption(disk *memfs.FS, dir string, test func(t *test
 
 // wantOnlyNamedLoss starts a node, and checks that it serves as committed exactly the committed
 // records that are neither lost nor undecided. It returns the number of markers.
-func (h history) wantOnlyNamedLoss(t *testing.T, disk *memfs.FS, kept raftlog.OffsetRange, undecided []raftlog.Transaction) (markers int) {
+func (h history) wantOnlyNamedLoss(t *testing.T, disk *memfs.FS, kept offlinelog.OffsetRange, undecided []offlinelog.Transaction) (markers int) {
 	t.Helper()
 	served := map[batch.Offset]bool{}
 	for _, b := range startNode(t, disk).readOrders() {
@@ -153,7 +153,7 @@ func (h history) wantOnlyNamedLoss(t *testing.T, disk *memfs.FS, kept raftlog.Of
 
 	for _, b := range h.batches {
 		at := b.BaseOffset
-		named := slices.ContainsFunc(undecided, func(u raftlog.Transaction) bool {
+		named := slices.ContainsFunc(undecided, func(u offlinelog.Transaction) bool {
 			return u.Producer == b.ProducerID && u.Offsets.First <= at && at < u.Offsets.Next
 		})
 		switch {
@@ -200,7 +200,7 @@ func TestMarkerOfNextTransactionProvesNothing(t *testing.T) {
 	plan, err := acceptLoss(t, disk, "orders", 0)
 	noError(t, err)
 	loss := plan.Partition.Loss
-	if !slices.ContainsFunc(loss.Undecided(), func(u raftlog.Transaction) bool { return u.Producer == abort.ProducerID }) {
+	if !slices.ContainsFunc(loss.Undecided(), func(u offlinelog.Transaction) bool { return u.Producer == abort.ProducerID }) {
 		t.Errorf("transactions = %+v, want that of producer %d to be undecided", loss.Transactions, abort.ProducerID)
 	}
 	h.wantOnlyNamedLoss(t, disk, loss.Kept(), loss.Undecided())
@@ -214,9 +214,9 @@ func startWithOpenTransaction(t *testing.T) *ledger {
 	return l
 }
 
-func wantUndecidedAt2(t *testing.T, undecided []raftlog.Transaction) {
+func wantUndecidedAt2(t *testing.T, undecided []offlinelog.Transaction) {
 	t.Helper()
-	if len(undecided) != 1 || undecided[0].Offsets != (raftlog.OffsetRange{First: 2, Next: 3}) {
+	if len(undecided) != 1 || undecided[0].Offsets != (offlinelog.OffsetRange{First: 2, Next: 3}) {
 		t.Errorf("undecided = %+v, want the transaction at offset 2", undecided)
 	}
 }

@@ -24,7 +24,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -137,7 +137,7 @@ func (s pagedNode) isWritable(n *nodetest.Node) bool {
 
 // unserved returns the offsets at which a read fails or waits, apart from those in skipped. No read may
 // make a consumer skip its record.
-func (s pagedNode) unserved(t *testing.T, n *nodetest.Node, skipped ...raftlog.OffsetRange) (failed []batch.Offset) {
+func (s pagedNode) unserved(t *testing.T, n *nodetest.Node, skipped ...offlinelog.OffsetRange) (failed []batch.Offset) {
 	t.Helper()
 	p, _ := n.Partition(s.topic.ID, 0)
 	for offset := range batch.Offset(pagedEnd) {
@@ -163,14 +163,14 @@ func (s pagedNode) inspect(t *testing.T, fs vfs.FS) offline.GroupInspection {
 	return found.Groups[1]
 }
 
-func (s pagedNode) acceptLoss(fs vfs.FS) (raftlog.Loss, error) {
+func (s pagedNode) acceptLoss(fs vfs.FS) (offlinelog.Loss, error) {
 	env := nodetest.OfflineEnv(fs, s.boot)
 	plan, err := offline.DiscardCorrupt(env, nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed)
 	return plan.Partition.Loss, err
 }
 
 // wantRecovered checks that the partition is sound and writable, and lacks only the records of loss.
-func (s pagedNode) wantRecovered(t *testing.T, fs vfs.FS, loss raftlog.Loss) {
+func (s pagedNode) wantRecovered(t *testing.T, fs vfs.FS, loss offlinelog.Loss) {
 	t.Helper()
 	if g := s.inspect(t, fs); !g.Opens || g.Salvageable || len(g.Findings) > 0 {
 		t.Fatalf("inspection = %+v, want a sound partition", g)
@@ -241,7 +241,7 @@ func forEachBadPage(t *testing.T, test func(t *testing.T, s pagedNode, at pageAt
 }
 
 // recoverFromBadPage does what check-data advises, and checks the result.
-func (s pagedNode) recoverFromBadPage(t *testing.T, at pageAt, page *errfs.BadPage) (loss raftlog.Loss) {
+func (s pagedNode) recoverFromBadPage(t *testing.T, at pageAt, page *errfs.BadPage) (loss offlinelog.Loss) {
 	t.Helper()
 	fs := page.Wrap(s.disk)
 	if g := s.inspect(t, fs); !g.Opens || len(g.Findings) > 0 {
@@ -300,7 +300,7 @@ func TestNodeWithEachUnreadablePage(t *testing.T) {
 		nodetest.Close(t, n)
 
 		healed := s.clone()
-		healed.wantRecovered(t, healed.disk, raftlog.Loss{})
+		healed.wantRecovered(t, healed.disk, offlinelog.Loss{})
 		s.recoverFromBadPage(t, at, page)
 	})
 }
@@ -340,7 +340,7 @@ func TestWALReplayReplacesUnreadablePage(t *testing.T) {
 	for _, at := range pagesOf(t, stopped.disk, last)[first/vfs.PageBytes+1:] {
 		synctest.Test(t, func(t *testing.T) {
 			s := stopped.clone()
-			s.wantRecovered(t, errfs.NewBadPage(at.path, at.position, syscall.EIO).Wrap(s.disk), raftlog.Loss{})
+			s.wantRecovered(t, errfs.NewBadPage(at.path, at.position, syscall.EIO).Wrap(s.disk), offlinelog.Loss{})
 		})
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 )
 
 // AffectedGroup is a consumer group that would skip records unless its committed offset moves.
@@ -42,7 +42,7 @@ func (d *directory) planClamps(plans []*DiscardPlan, offsets *metadata.Topic, in
 	if _, exists := d.State.Group(cfg.Identity.Group); !exists { // on other nodes, or still empty
 		return writable, nil
 	}
-	found := raftlog.Inspect(cfg)
+	found := offlinelog.Inspect(cfg)
 	if found.Salvageable {
 		return false, fmt.Errorf("%s/%d %w", offsets.Name, index, errOffsetsCorrupt)
 	}
@@ -59,7 +59,7 @@ func (d *directory) planClamps(plans []*DiscardPlan, offsets *metadata.Topic, in
 		}
 		return byPartition[p].Partition.TopicID, true
 	})
-	if err := raftlog.ReadBatches(cfg, replayCommits(commits, found.LogStart)); err != nil {
+	if err := offlinelog.ReadBatches(cfg, replayCommits(commits, found.LogStart)); err != nil {
 		return false, fmt.Errorf("read %s/%d: %w", offsets.Name, index, err)
 	}
 	commits.IncludeAdded(maps.Keys(byPartition))
@@ -87,14 +87,14 @@ func (plan *DiscardPlan) addClamps(commits *store.Commits, write offsetsWrite, w
 
 // clampsOf leaves out the checkpoint of a mirror. Only an offset beyond the end shows that its time
 // claims records which the mirror has lost.
-func clampsOf(commits *store.Commits, ignoreBelow batch.Offset, kept raftlog.OffsetRange) []store.Clamp {
+func clampsOf(commits *store.Commits, ignoreBelow batch.Offset, kept offlinelog.OffsetRange) []store.Clamp {
 	clamps := commits.Clamp(int64(ignoreBelow), int64(kept.First), int64(kept.Next))
 	return slices.DeleteFunc(clamps, func(c store.Clamp) bool { return c.Group == adminapi.CheckpointGroup })
 }
 
 func (d *directory) clampOffsets(plan DiscardPlan) error {
 	for _, w := range plan.clamps {
-		if err := raftlog.AppendBatches(d.logConfig(w.topic, w.partition), w.batches); err != nil {
+		if err := offlinelog.AppendBatches(d.logConfig(w.topic, w.partition), w.batches); err != nil {
 			return fmt.Errorf("clamp committed offsets in %s/%d: %w", w.topic.Name, w.partition, err)
 		}
 	}
@@ -134,7 +134,7 @@ func CommitsBeyond(view *metadata.View, ends []survey.PartitionEnd, read survey.
 		return nil, err
 	}
 	for _, p := range commits.Partitions() {
-		for _, c := range clampsOf(commits.Of(p), 0, raftlog.OffsetRange{Next: byPartition[p].Next}) {
+		for _, c := range clampsOf(commits.Of(p), 0, offlinelog.OffsetRange{Next: byPartition[p].Next}) {
 			beyond = append(beyond, adminapi.CommitBeyond{Group: c.Group, Topic: p.Topic, Partition: p.Index, Committed: c.From, NextOffset: c.To})
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 )
 
 // DiscardPlan describes what DiscardCorrupt does to a partition and its consumer groups.
@@ -30,7 +30,7 @@ type DiscardPlan struct {
 }
 
 // DiscardCorrupt removes the corruption from a partition with one replica; see
-// raftlog.DiscardCorrupt. It passes the plan to confirm, and executes that plan if confirm returns
+// offlinelog.DiscardCorrupt. It passes the plan to confirm, and executes that plan if confirm returns
 // nil. The directory stays locked in between.
 //
 // It changes nothing if the partition does not exist (metadata.ErrUnknownTopic), is not corrupt,
@@ -85,7 +85,7 @@ func (d *directory) discardEntries(view *metadata.View, topic *metadata.Topic, p
 	// The view may have a finalize that is not committed, but every node has agreed to that one.
 	cfg.RecordsLostRange = view.Version() >= metadata.Version5
 	cfg.LearnsKeys = view.LearnsKeys(topic)
-	return raftlog.DiscardCorrupt(cfg, lossrules.Rules{Version: topic.Rules}, p.wholeLoss, report)
+	return offlinelog.DiscardCorrupt(cfg, lossrules.Rules{Version: topic.Rules}, p.wholeLoss, report)
 }
 
 func (d *directory) planDiscard(view *metadata.View, topic *metadata.Topic, partition int32) (DiscardPlan, error) {

@@ -7,6 +7,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
@@ -101,7 +102,7 @@ func (d *directory) planWALDiscard(view *metadata.View, plan *WALDiscardPlan) er
 			if !p.Opens {
 				continue
 			}
-			p.Loss = raftlog.Loss{Head: raftlog.OffsetRange{First: p.LogStart, Next: p.LogStart}, Tail: raftlog.OffsetRange{First: p.Next, Next: p.Next}}
+			p.Loss = offlinelog.Loss{Head: offlinelog.OffsetRange{First: p.LogStart, Next: p.LogStart}, Tail: offlinelog.OffsetRange{First: p.Next, Next: p.Next}}
 			p.Salvageable = false
 		}
 
@@ -164,7 +165,7 @@ func (d *directory) markPossibleLoss(view *metadata.View, whole WALDiscardPlan) 
 			err = d.discardEntries(view, topic, p, nil)
 		}
 		if err == nil {
-			err = raftlog.RaiseWatermarks(d.logConfig(topic, p.Partition))
+			err = offlinelog.RaiseWatermarks(d.logConfig(topic, p.Partition))
 		}
 		if err != nil {
 			return fmt.Errorf("%s/%d: %w", p.Topic, p.Partition, err)

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -55,11 +56,11 @@ type GroupInspection struct {
 	OpenError string
 	// Findings lists the corruption in log order, including parts that a start does not read.
 	Findings []seglog.Finding
-	// LacksStart is raftlog.Inspection.LacksStart.
+	// LacksStart is offlinelog.Inspection.LacksStart.
 	LacksStart bool
 	// Salvageable reports that DiscardCorrupt can remove the corruption, at the cost of Loss.
 	Salvageable bool
-	Loss        raftlog.Loss
+	Loss        offlinelog.Loss
 	// OlderValues reports that the partition is compacted, and that after Loss a key may have an older
 	// value, or a deleted key a value.
 	OlderValues bool
@@ -84,7 +85,7 @@ type GroupInspection struct {
 	Warnings []string
 
 	// wholeLoss is Loss with the idempotency keys that have expired.
-	wholeLoss raftlog.Loss
+	wholeLoss offlinelog.Loss
 }
 
 // Inspect validates a whole data directory as a start would, without changing it. Corruption is
@@ -205,7 +206,7 @@ func (g GroupInspection) uncoversOlderValues(view *metadata.View, t *metadata.To
 }
 
 func (d *directory) inspectGroup(cfg raftlog.Config) GroupInspection {
-	found := raftlog.Inspect(cfg)
+	found := offlinelog.Inspect(cfg)
 	result := GroupInspection{Group: cfg.Identity.Group, Dir: datadir.RelativeGroupDir(cfg.Identity.Group)}
 	if found.Salvageable {
 		if err := found.PlanTransactions(cfg, &lossrules.Tracker{}); err != nil {
@@ -218,7 +219,7 @@ func (d *directory) inspectGroup(cfg raftlog.Config) GroupInspection {
 	result.Findings, result.TornBytes, result.LacksStart = found.Log.Findings, found.Log.TornBytes, found.LacksStart
 	result.Salvageable, result.Loss, result.LogStart = found.Salvageable, found.Loss, found.LogStart
 	result.wholeLoss = found.Loss
-	result.Loss.Keys = raftlog.Subtract(found.Loss.Keys, []raftlog.OffsetRange{{Next: datadir.KeyFloor(found.KeyState)}})
+	result.Loss.Keys = offlinelog.Subtract(found.Loss.Keys, []offlinelog.OffsetRange{{Next: datadir.KeyFloor(found.KeyState)}})
 	result.Segments, result.Snapshots = len(found.Log.Segments), len(found.Snapshots)
 	result.Next = max(found.LogStart, found.Log.NextOffset)
 	result.addPrefix(cfg, found.Prefix)
@@ -266,7 +267,7 @@ func (g *GroupInspection) addPrefix(cfg raftlog.Config, found prefix.Inspection)
 	if found.CleanPoint == 0 || len(findings) > 0 {
 		return
 	}
-	if digest, err := raftlog.DigestPrefix(cfg); err == nil {
+	if digest, err := offlinelog.DigestPrefix(cfg); err == nil {
 		g.PrefixDigest = digest[:]
 	} else {
 		g.Warnings = append(g.Warnings, err.Error())

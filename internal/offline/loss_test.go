@@ -34,6 +34,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/sections"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -215,7 +216,7 @@ func (l *ledger) fork() *ledger {
 // namedLoss is what a command has told the operator.
 type namedLoss struct {
 	what          string
-	records, keys []raftlog.OffsetRange
+	records, keys []offlinelog.OffsetRange
 	// groups are the committed offsets that were moved, or that the operator is to move.
 	groups map[string]batch.Offset
 	// noProducers is set if no snapshot fits the remaining records, so their producers are
@@ -223,8 +224,8 @@ type namedLoss struct {
 	noProducers bool
 }
 
-func within(ranges []raftlog.OffsetRange, offset batch.Offset) bool {
-	return slices.ContainsFunc(ranges, func(r raftlog.OffsetRange) bool { return r.First <= offset && offset < r.Next })
+func within(ranges []offlinelog.OffsetRange, offset batch.Offset) bool {
+	return slices.ContainsFunc(ranges, func(r offlinelog.OffsetRange) bool { return r.First <= offset && offset < r.Next })
 }
 
 // wantOrdinary checks the partition that a command has left on the node from. It has lost only what
@@ -459,7 +460,7 @@ var ledgerFaults = []ledgerFault{
 func (f ledgerFault) named(plan offline.DiscardPlan) namedLoss {
 	loss := plan.Partition.Loss
 	named := namedLoss{
-		what: f.name, records: append([]raftlog.OffsetRange{loss.Head, loss.Tail}, loss.Gaps...), keys: loss.Keys,
+		what: f.name, records: append([]offlinelog.OffsetRange{loss.Head, loss.Tail}, loss.Gaps...), keys: loss.Keys,
 		groups: map[string]batch.Offset{}, noProducers: f.noProducers,
 	}
 	for _, g := range plan.Groups {
@@ -640,9 +641,9 @@ func (l *ledger) restore(from vfs.FS, what string) namedLoss {
 		BackupFS: from, Dir: "backup", FS: l.Disk(1), Data: nodetest.Config.Dir, SkipCorrupt: true, Random: rand.Reader, Progress: &backup.Progress{},
 	})
 	nodetest.MustSucceed(l.T, err)
-	ranges := func(skipped []backup.SkippedRecords) (ranges []raftlog.OffsetRange) {
+	ranges := func(skipped []backup.SkippedRecords) (ranges []offlinelog.OffsetRange) {
 		for _, s := range skipped {
-			ranges = append(ranges, raftlog.OffsetRange{First: batch.Offset(s.From), Next: batch.Offset(s.To)})
+			ranges = append(ranges, offlinelog.OffsetRange{First: batch.Offset(s.From), Next: batch.Offset(s.To)})
 		}
 		return ranges
 	}
@@ -690,9 +691,9 @@ func TestRecoverLeavesOrdinaryPartition(t *testing.T) {
 			nodetest.MustSucceed(t, err)
 			row := r.Partitions[slices.IndexFunc(r.Partitions, func(p adminapi.RecoveredPartition) bool { return p.Topic == "payments" })]
 			loss := namedLoss{what: fault.name, groups: map[string]batch.Offset{}}
-			loss.records = []raftlog.OffsetRange{{First: batch.Offset(*row.NextOffset), Next: ledgerEnd}}
+			loss.records = []offlinelog.OffsetRange{{First: batch.Offset(*row.NextOffset), Next: ledgerEnd}}
 			if fault.needs.keyed { // the node logs these
-				loss.keys = []raftlog.OffsetRange{{Next: ledgerStart}}
+				loss.keys = []offlinelog.OffsetRange{{Next: ledgerStart}}
 				if kind.compacted {
 					loss.keys[0].Next = ledgerClean
 				}

@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -74,7 +75,7 @@ func (d *directory) lockAndReadTopics() (*metadata.View, error) {
 		return nil, err
 	}
 	// ReadTopics stops silently at corruption, and would return outdated metadata.
-	if err := raftlog.Inspect(d.MetadataConfig()).Err; err != nil {
+	if err := offlinelog.Inspect(d.MetadataConfig()).Err; err != nil {
 		return nil, fmt.Errorf("read the metadata: %w", err)
 	}
 	return d.ReadTopics()

@@ -7,7 +7,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 )
 
 // ParticipantLoss is what read_committed consumers may lose of an intact partition, because a
@@ -15,7 +15,7 @@ import (
 type ParticipantLoss struct {
 	Topic     string
 	Partition int32
-	Undecided []raftlog.Transaction
+	Undecided []offlinelog.Transaction
 }
 
 // planParticipants returns the open transactions of one partition of __transaction_state, by topic
@@ -30,7 +30,7 @@ func (d *directory) planParticipants(view *metadata.View, coordinator int32) (lo
 
 			open, err := d.openTransactions(t, index)
 			complete = complete && err == nil
-			open = slices.DeleteFunc(open, func(o raftlog.Transaction) bool { return o.Coordinator != coordinator })
+			open = slices.DeleteFunc(open, func(o offlinelog.Transaction) bool { return o.Coordinator != coordinator })
 			if len(open) > 0 {
 				losses = append(losses, ParticipantLoss{Topic: t.Name, Partition: index, Undecided: open})
 			}
@@ -42,6 +42,6 @@ func (d *directory) planParticipants(view *metadata.View, coordinator int32) (lo
 }
 
 // openTransactions returns the transactions that are open at the end of a local replica.
-func (d *directory) openTransactions(t *metadata.Topic, partition int32) ([]raftlog.Transaction, error) {
-	return raftlog.ReadOpenTransactions(d.logConfig(t, partition), &lossrules.Tracker{})
+func (d *directory) openTransactions(t *metadata.Topic, partition int32) ([]offlinelog.Transaction, error) {
+	return offlinelog.ReadOpenTransactions(d.logConfig(t, partition), &lossrules.Tracker{})
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 )
 
 // This file records the plans that the operator confirms. The checker allows nothing else.
@@ -24,15 +24,15 @@ const logEnd = math.MaxInt64
 // confirmDiscard confirms the plan of accept-loss for one partition.
 func (s *drill) confirmDiscard(plan offline.DiscardPlan) {
 	p := plan.Partition
-	rangeOf := func(r raftlog.OffsetRange) loss {
+	rangeOf := func(r offlinelog.OffsetRange) loss {
 		return loss{topic: p.Topic, partition: p.Partition, first: int64(r.First), next: int64(r.Next)}
 	}
 
-	for _, r := range slices.Concat([]raftlog.OffsetRange{p.Loss.Head}, p.Loss.Gaps) {
+	for _, r := range slices.Concat([]offlinelog.OffsetRange{p.Loss.Head}, p.Loss.Gaps) {
 		s.confirmLoss(rangeOf(r))
 	}
 	if p.Loss.Truncates {
-		s.confirmLoss(rangeOf(raftlog.OffsetRange{First: p.Loss.Tail.First, Next: logEnd}))
+		s.confirmLoss(rangeOf(offlinelog.OffsetRange{First: p.Loss.Tail.First, Next: logEnd}))
 	}
 	s.confirmUndecided(p.Topic, p.Partition, p.Loss.Undecided())
 	for _, other := range plan.Participants {
@@ -40,7 +40,7 @@ func (s *drill) confirmDiscard(plan offline.DiscardPlan) {
 	}
 
 	if p.OlderValues {
-		s.confirmOlderValues(rangeOf(raftlog.OffsetRange{Next: logEnd}))
+		s.confirmOlderValues(rangeOf(offlinelog.OffsetRange{Next: logEnd}))
 	}
 	for _, r := range p.Loss.Keys {
 		s.confirmDuplicates(rangeOf(r))
@@ -49,7 +49,7 @@ func (s *drill) confirmDiscard(plan offline.DiscardPlan) {
 }
 
 // confirmUndecided confirms that transactions may be aborted although their records are kept.
-func (s *drill) confirmUndecided(topic string, partition int32, undecided []raftlog.Transaction) {
+func (s *drill) confirmUndecided(topic string, partition int32, undecided []offlinelog.Transaction) {
 	for _, t := range undecided {
 		s.confirmLoss(loss{
 			topic: topic, partition: partition, first: int64(t.Offsets.First), next: int64(t.Offsets.Next),
@@ -120,8 +120,8 @@ func (s *drill) confirmRestore(restored backup.Restored, asOf time.Duration) {
 		s.confirmLoss(rangeOf(r))
 	}
 	for _, t := range restored.Undecided {
-		offsets := raftlog.OffsetRange{First: batch.Offset(t.From), Next: batch.Offset(t.To)}
-		s.confirmUndecided(t.Topic, t.Partition, []raftlog.Transaction{{Producer: batch.ProducerID(t.ProducerID), Offsets: offsets}})
+		offsets := offlinelog.OffsetRange{First: batch.Offset(t.From), Next: batch.Offset(t.To)}
+		s.confirmUndecided(t.Topic, t.Partition, []offlinelog.Transaction{{Producer: batch.ProducerID(t.ProducerID), Offsets: offsets}})
 	}
 
 	for _, r := range restored.OlderValues {

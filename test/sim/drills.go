@@ -25,7 +25,7 @@ var drillBugs = []drillBug{
 			"t.expel(p.id, &rejection{code: rejectRestored})\nreturn nil, parseRejection(f.head).asOpinion()"}},
 	}, "a node with an intact directory exited", 20}},
 	{"corruption of a single node", "compacted with keys", nodeBug{"nodes: drill: idempotency keys outlive an accepted loss", overlay{
-		raftlogDir + "offline_loss.go": {{"i.planKeys(s.run, s.snap, i.Loss.skipped(),", "i.planKeys(s.run, s.snap, nil,"}},
+		offlinelogDir + "loss.go": {{"i.planKeys(s.run, s.snap, i.Loss.skipped(),", "i.planKeys(s.run, s.snap, nil,"}},
 	}, "a record was deleted before it expired", 100}},
 	{"move of a corrupt only replica", "plain", nodeBug{"nodes: drill: a move keeps accept-loss from an only replica", overlay{
 		"internal/cluster/datadir/metadata.go": {{"case p.Settled():", "case !p.Settled():\nreturn false\ncase true:"}},
@@ -45,7 +45,7 @@ var drillBugs = []drillBug{
 		"internal/cluster/admin/recover.go": {{"a.findDuplicateKeys(ctx, r)", ""}},
 	}, "a record is stored twice", 30}},
 	{"corruption of the newest bytes of an only replica", "transactional", nodeBug{"nodes: drill: accept-loss ignores the markers that it discards", overlay{
-		raftlogDir + "offline_transactions.go": {{"if i.Loss.Truncates || t.Coordinator < 0 {", "if false {"}},
+		offlinelogDir + "transactions.go": {{"if i.Loss.Truncates || t.Coordinator < 0 {", "if false {"}},
 	}, "a transaction is torn", 30}},
 	{"restore of a corrupt backup", "transactional", nodeBug{"nodes: drill: a restore ignores the markers that it skips", overlay{
 		"internal/backup/salvage_transactions.go": {{"if len(kept.Segments) == 0 || kept.End == was.End {", "if true {"}},

@@ -1,7 +1,7 @@
 package main
 
 const (
-	forceFile    = raftlogDir + "offline_force.go"
+	forceFile    = raftlogDir + "force.go"
 	recoveryFile = "internal/cluster/metadata/recovery.go"
 	nodeDir      = "internal/cluster/node/"
 )

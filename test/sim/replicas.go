@@ -13,8 +13,9 @@ type replicaBug struct {
 }
 
 const (
-	partitionDir = "internal/replication/partition/"
-	raftgroupDir = "internal/replication/raftgroup/"
+	partitionDir  = "internal/replication/partition/"
+	offlinelogDir = "internal/storage/offlinelog/"
+	raftgroupDir  = "internal/replication/raftgroup/"
 )
 
 var replicaBugs = []replicaBug{

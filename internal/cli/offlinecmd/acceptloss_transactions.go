@@ -6,7 +6,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/offline"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 )
 
 // undecidedTransaction is a transaction whose records stay, but which is aborted unless its
@@ -28,7 +28,7 @@ type participantLoss struct {
 // undecidedExplanation follows each list of undecided transactions in a plan.
 const undecidedExplanation = "an undecided transaction is aborted, even if it was committed, unless its coordinator still knows the outcome\n"
 
-func newUndecided(transactions []raftlog.Transaction) (undecided []undecidedTransaction) {
+func newUndecided(transactions []offlinelog.Transaction) (undecided []undecidedTransaction) {
 	for _, t := range transactions {
 		undecided = append(undecided, undecidedTransaction{ProducerID: int64(t.Producer), From: int64(t.Offsets.First), To: int64(t.Offsets.Next) - 1})
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/offline"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -31,9 +31,9 @@ func TestReportsAreEscaped(t *testing.T) {
 }
 
 func TestWALPlanNamesEveryKindOfLoss(t *testing.T) {
-	loss := raftlog.Loss{
-		Head: raftlog.OffsetRange{First: 0, Next: 10}, Tail: raftlog.OffsetRange{First: 30, Next: 30}, Truncates: true,
-		Transactions: []raftlog.Transaction{{Producer: 7, Offsets: raftlog.OffsetRange{First: 5, Next: 25}}},
+	loss := offlinelog.Loss{
+		Head: offlinelog.OffsetRange{First: 0, Next: 10}, Tail: offlinelog.OffsetRange{First: 30, Next: 30}, Truncates: true,
+		Transactions: []offlinelog.Transaction{{Producer: 7, Offsets: offlinelog.OffsetRange{First: 5, Next: 25}}},
 	}
 	plan := newAcceptedWALLoss(offline.WALDiscardPlan{
 		Partitions: []offline.DiscardPlan{{Partition: offline.GroupInspection{Topic: "payments", Loss: loss, OlderValues: true}}},

@@ -7,6 +7,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -93,7 +94,7 @@ func (d *Dir) IsOnlyNode() bool {
 	}
 	cfg := d.MetadataConfig()
 	end, err := raftlog.ReadEnd(cfg)
-	if err != nil || !end.Members.Equal(snapshot.Members{Voters: []uint64{uint64(cfg.Identity.Replica)}}) || raftlog.Inspect(cfg).Err != nil {
+	if err != nil || !end.Members.Equal(snapshot.Members{Voters: []uint64{uint64(cfg.Identity.Replica)}}) || offlinelog.Inspect(cfg).Err != nil {
 		return false
 	}
 	view, err := d.ReadTopics()

@@ -7,6 +7,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
@@ -63,7 +64,7 @@ func (n *Node) settleBeforeForcing(cfg raftlog.Config, t *metadata.Topic, logger
 	}
 
 	rules := lossrules.Rules{Version: t.Rules}
-	return raftlog.Settle(cfg, rules, raftlog.Loss{}, nil, func(forgotten []raftlog.OffsetRange) {
+	return offlinelog.Settle(cfg, rules, offlinelog.Loss{}, nil, func(forgotten []offlinelog.OffsetRange) {
 		for _, r := range forgotten {
 			logger.Warn("dropped corrupt key run; resends of its records are stored again",
 				"first_offset", r.First, "last_offset", r.Next-1)

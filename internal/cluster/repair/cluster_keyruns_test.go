@@ -14,8 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
@@ -188,7 +188,7 @@ func TestOnlyReplicaWithCorruptKeyRunIsReadOnly(t *testing.T) {
 		nodetest.Close(t, n)
 
 		plan, err := offline.DiscardCorrupt(nodetest.OfflineEnv(mem, 1), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed)
-		if loss := plan.Partition.Loss; err != nil || loss.Records() > 0 || loss.Truncates || !slices.Equal(loss.Keys, []raftlog.OffsetRange{{Next: 10}}) {
+		if loss := plan.Partition.Loss; err != nil || loss.Records() > 0 || loss.Truncates || !slices.Equal(loss.Keys, []offlinelog.OffsetRange{{Next: 10}}) {
 			t.Fatalf("DiscardCorrupt = %+v, %v, want to lose only the keys below offset 10", loss, err)
 		}
 		n = nodetest.Open(t, mem, 1)
@@ -335,7 +335,7 @@ func TestAcceptLossNamesTheCorruptKeysOfABatchWithoutItsFrame(t *testing.T) {
 		whileDown(c, 1, func(fs vfs.FS) {
 			nodetest.FlipRuns(t, fs)
 			plan, err := offline.DiscardCorrupt(nodetest.OfflineEnv(fs, 1), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed)
-			if keys := plan.Partition.Loss.Keys; err != nil || !slices.Equal(keys, []raftlog.OffsetRange{{First: 1, Next: 3}}) {
+			if keys := plan.Partition.Loss.Keys; err != nil || !slices.Equal(keys, []offlinelog.OffsetRange{{First: 1, Next: 3}}) {
 				t.Fatalf("forgotten keys = %v, %v, want those of offsets 1 and 2", keys, err)
 			}
 		})

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
@@ -78,7 +79,7 @@ func (r *Repairer) patchKeyRuns(ctx context.Context, s *storedLog, p *partition.
 		return err
 	}
 
-	runs, err := raftlog.PatchKeyRuns(ctx, s.cfg, keyrules.AppendFrameRows, datadir.KeyFloor, learned, r.guardFiles(s, p))
+	runs, err := offlinelog.PatchKeyRuns(ctx, s.cfg, keyrules.AppendFrameRows, datadir.KeyFloor, learned, r.guardFiles(s, p))
 	if runs > 0 {
 		s.logger.Warn("wrote corrupt key runs again from the log; check this disk", "runs", runs)
 	}
@@ -150,7 +151,7 @@ func (r *Repairer) serveReadOnly(s *storedLog) {
 
 // openReadOnly replaces the offline replica p with one that leads and only serves reads.
 func (r *Repairer) openReadOnly(s *storedLog, p *partition.Replica, topic string) {
-	log, err := raftlog.OpenReadOnly(s.cfg)
+	log, err := offlinelog.OpenReadOnly(s.cfg)
 	if err != nil {
 		s.logger.Warn("corrupt partition cannot be read either", "error", err)
 		return

@@ -298,7 +298,7 @@ func (f KeysFrame) AppendRows(dst []keyindex.Row) []keyindex.Row {
 }
 
 // AppendFrameRows appends the rows of a keys frame's payload to dst, unless the frame is invalid or
-// was not written for the batch with header h. It is the raftlog.KeyRows of repairs and restores.
+// was not written for the batch with header h. It is the offlinelog.KeyRows of repairs and restores.
 func AppendFrameRows(dst []keyindex.Row, payload []byte, h batch.Header) []keyindex.Row {
 	if f, err := ParseKeys(payload); err == nil && f.Belongs(h) {
 		return f.AppendRows(dst)

@@ -1,5 +1,5 @@
 // Package lossrules derives a partition's state for the records that remain after an operator has
-// given up others. It is pure, and implements raftlog.LossRules. Its replay also gives
+// given up others. It is pure, and implements offlinelog.LossRules. Its replay also gives
 // raftlog.Log.Trim the state in the middle of a segment.
 //
 // # Invariants
@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -28,22 +29,22 @@ type Rules struct {
 	Version uint16
 }
 
-// KeyRows implements raftlog.LossRules.
+// KeyRows implements offlinelog.LossRules.
 func (Rules) KeyRows(dst []keyindex.Row, frame []byte, h batch.Header) []keyindex.Row {
 	return keyrules.AppendFrameRows(dst, frame, h)
 }
 
-// Empty implements raftlog.LossRules.
+// Empty implements offlinelog.LossRules.
 func (r Rules) Empty() []byte {
 	table := dedupe.New(r.Version, 0)
 	table.RaiseAllWatermarks()
 	return table.AppendTo(nil)
 }
 
-// Rewind implements raftlog.LossRules. It takes out of the later state what the entries add again:
+// Rewind implements offlinelog.LossRules. It takes out of the later state what the entries add again:
 // their batches in the producers' windows, their idempotency keys and their counts. It also forgets the
 // producers that have only lost batches, before a later batch makes them stay.
-func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Loss, entries raftlog.EntryWalk) (raftlog.ReplayedState, error) {
+func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss offlinelog.Loss, entries offlinelog.EntryWalk) (raftlog.ReplayedState, error) {
 	s, err := load(later)
 	if err != nil {
 		return nil, err
@@ -94,7 +95,7 @@ func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Lo
 
 // shortenWindow leaves a producer only those of its first n batches that follow the last lost one. Without
 // any, the producer resumes at any sequence.
-func (s *state) shortenWindow(p *dedupe.ProducerState, n int, loss raftlog.Loss) {
+func (s *state) shortenWindow(p *dedupe.ProducerState, n int, loss offlinelog.Loss) {
 	first := n
 	for ; first > 0; first-- {
 		if _, lost := s.batchOf(p, first-1, loss); lost {

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -48,7 +49,7 @@ func TestReplayAndRewindKeepDigests(t *testing.T) {
 
 	var later snapshot.Snapshot
 	s.Encode(&later)
-	rewound, err := Rules{}.Rewind(later, 10, raftlog.Loss{}, func(visit func(seglog.Entry, batch.Header) error) error {
+	rewound, err := Rules{}.Rewind(later, 10, offlinelog.Loss{}, func(visit func(seglog.Entry, batch.Header) error) error {
 		return visit(seglog.Entry{Kind: seglog.KindBatch}, batch.Header{BaseOffset: 10, ProducerID: 7, BaseSequence: 1})
 	})
 	if err != nil {
@@ -65,13 +66,13 @@ func TestReplayAndRewindKeepDigests(t *testing.T) {
 func TestRewindForgetsProducersOfLostBatches(t *testing.T) {
 	first, second := batch.Identity{ID: 7}, batch.Identity{ID: 7, First: 1, Last: 1}
 	for name, c := range map[string]struct {
-		loss raftlog.Loss
+		loss offlinelog.Loss
 		want dedupe.Outcome
 	}{
-		"lost":      {raftlog.Loss{Head: raftlog.OffsetRange{First: 2, Next: 10}}, dedupe.OutOfOrder},
-		"in a gap":  {raftlog.Loss{Gaps: []raftlog.OffsetRange{{First: 4, Next: 10}}}, dedupe.OutOfOrder},
-		"deleted":   {raftlog.Loss{Head: raftlog.OffsetRange{First: 6, Next: 10}}, dedupe.Duplicate},
-		"compacted": {raftlog.Loss{Gaps: []raftlog.OffsetRange{{First: 6, Next: 10}}}, dedupe.Duplicate},
+		"lost":      {offlinelog.Loss{Head: offlinelog.OffsetRange{First: 2, Next: 10}}, dedupe.OutOfOrder},
+		"in a gap":  {offlinelog.Loss{Gaps: []offlinelog.OffsetRange{{First: 4, Next: 10}}}, dedupe.OutOfOrder},
+		"deleted":   {offlinelog.Loss{Head: offlinelog.OffsetRange{First: 6, Next: 10}}, dedupe.Duplicate},
+		"compacted": {offlinelog.Loss{Gaps: []offlinelog.OffsetRange{{First: 6, Next: 10}}}, dedupe.Duplicate},
 	} {
 		table := dedupe.New(dedupe.RulesVersion, 0)
 		table.Record(first, 5, 0)
@@ -99,10 +100,10 @@ func TestRewindAndReplayKeepRemainingWindow(t *testing.T) {
 	}
 	for split := range window {
 		for lost := range uint(1) << split {
-			table, loss := dedupe.New(dedupe.RulesVersion, 0), raftlog.Loss{}
+			table, loss := dedupe.New(dedupe.RulesVersion, 0), offlinelog.Loss{}
 			for i := range window {
 				if table.Record(idOf(i), batch.Offset(i), 0); lost>>i&1 == 1 {
-					loss.Gaps = append(loss.Gaps, raftlog.OffsetRange{First: batch.Offset(i), Next: batch.Offset(i + 1)})
+					loss.Gaps = append(loss.Gaps, offlinelog.OffsetRange{First: batch.Offset(i), Next: batch.Offset(i + 1)})
 				}
 			}
 			replayed := func(visit func(seglog.Entry, batch.Header) error) (err error) {
@@ -158,7 +159,7 @@ func TestRewindAndReplayKeepTheCounts(t *testing.T) {
 		{Kind: seglog.KindKeySettings, Data: change.AppendTo(nil)}, duplicates(0), keys, {Kind: seglog.KindEmpty},
 		keys, {Kind: seglog.KindBatch}, duplicates(1), {Kind: seglog.KindKeySettings, Data: keyrules.Change{Floor: 1}.AppendTo(nil)},
 	}
-	walk := func(entries []seglog.Entry) raftlog.EntryWalk {
+	walk := func(entries []seglog.Entry) offlinelog.EntryWalk {
 		return func(visit func(seglog.Entry, batch.Header) error) error {
 			for _, e := range entries {
 				check(visit(e, h))
@@ -178,7 +179,7 @@ func TestRewindAndReplayKeepTheCounts(t *testing.T) {
 	later, _ := replay(empty, log)
 	for _, split := range []int{0, 1, 2, 4, 6, 7, 8} { // no snapshot follows a keys frame
 		snap, want := replay(empty, log[:split])
-		earlier, err := Rules{}.Rewind(later, snap.NextOffset, raftlog.Loss{}, walk(log[split:]))
+		earlier, err := Rules{}.Rewind(later, snap.NextOffset, offlinelog.Loss{}, walk(log[split:]))
 		check(err)
 		earlier.Encode(&snap)
 		_, rewound := replay(snap, nil)
@@ -187,7 +188,7 @@ func TestRewindAndReplayKeepTheCounts(t *testing.T) {
 		}
 	}
 	// The originals are in another partition, so no loss here touches the producer.
-	if entries, err := (Rules{}).ForgetLost(empty, raftlog.Loss{Tail: raftlog.OffsetRange{Next: 1}}, 0, walk(log[:2])); err != nil || len(entries) > 0 {
+	if entries, err := (Rules{}).ForgetLost(empty, offlinelog.Loss{Tail: offlinelog.OffsetRange{Next: 1}}, 0, walk(log[:2])); err != nil || len(entries) > 0 {
 		t.Errorf("ForgetLost = %v, %v, want no entries", entries, err)
 	}
 }

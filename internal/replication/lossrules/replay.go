@@ -32,7 +32,7 @@ type state struct {
 	frame keyrules.KeysFrame
 }
 
-// Load implements raftlog.LossRules.
+// Load implements offlinelog.LossRules.
 func (Rules) Load(snap snapshot.Snapshot) (raftlog.ReplayedState, error) { return load(snap) }
 
 func load(snap snapshot.Snapshot) (*state, error) {

@@ -8,7 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
@@ -20,8 +20,8 @@ import (
 // each of B and C, which enters the batch into a new window with its original offset as the response.
 // Every replica gets the same state from these entries, also one of release 0.2.0.
 
-// ForgetLost implements raftlog.LossRules.
-func (Rules) ForgetLost(snap snapshot.Snapshot, loss raftlog.Loss, keyFloor batch.Offset, entries raftlog.EntryWalk) ([]seglog.Entry, error) {
+// ForgetLost implements offlinelog.LossRules.
+func (Rules) ForgetLost(snap snapshot.Snapshot, loss offlinelog.Loss, keyFloor batch.Offset, entries offlinelog.EntryWalk) ([]seglog.Entry, error) {
 	s, err := load(snap)
 	if err != nil {
 		return nil, err
@@ -52,7 +52,7 @@ func (Rules) ForgetLost(snap snapshot.Snapshot, loss raftlog.Loss, keyFloor batc
 
 // replayToEnd applies the entries. If a crash has cut off the frames that follow an expire entry of
 // ForgetLost, it applies the missing ones too, and returns them.
-func (s *state) replayToEnd(loss raftlog.Loss, entries raftlog.EntryWalk) (missing []seglog.Entry, err error) {
+func (s *state) replayToEnd(loss offlinelog.Loss, entries offlinelog.EntryWalk) (missing []seglog.Entry, err error) {
 	err = entries(func(e seglog.Entry, h batch.Header) error {
 		switch {
 		case e.Kind == seglog.KindExpire:
@@ -71,7 +71,7 @@ func (s *state) replayToEnd(loss raftlog.Loss, entries raftlog.EntryWalk) (missi
 }
 
 // framesAfter returns the frames that ForgetLost would put after an expire entry that is not applied yet.
-func (s *state) framesAfter(expire seglog.Entry, loss raftlog.Loss) (frames []seglog.Entry) {
+func (s *state) framesAfter(expire seglog.Entry, loss offlinelog.Loss) (frames []seglog.Entry) {
 	if list, _ := dedupe.ParseExpired(expire.Data); len(list) == 1 {
 		if p, ok := s.table.ProducerStateBelow(list[0].ID, math.MaxInt64); ok && expired(&p) == list[0] {
 			frames, _ = s.remainingWindow(&p, loss)
@@ -83,7 +83,7 @@ func (s *state) framesAfter(expire seglog.Entry, loss raftlog.Loss) (frames []se
 // remainingWindow reports whether the loss changes a producer's window, and then returns the frames for
 // the new one. A window has no gaps, so it gets the newest consecutive batches that remain. The window
 // stays as it is if frames cannot express them.
-func (s *state) remainingWindow(p *dedupe.ProducerState, loss raftlog.Loss) (frames []seglog.Entry, changes bool) {
+func (s *state) remainingWindow(p *dedupe.ProducerState, loss offlinelog.Loss) (frames []seglog.Entry, changes bool) {
 	expressible, complete := true, false
 	for i := p.Batches() - 1; i >= 0 && !complete; i-- {
 		frame, lost := s.batchOf(p, i, loss)
@@ -102,7 +102,7 @@ func (s *state) remainingWindow(p *dedupe.ProducerState, loss raftlog.Loss) (fra
 
 // batchOf returns the identity and the response of batch i of a window, and whether it is lost. Without
 // idempotency keys, a batch that the window has as dropped is a stored one that a frame has entered again.
-func (s *state) batchOf(p *dedupe.ProducerState, i int, loss raftlog.Loss) (frame keyrules.Duplicates, lost bool) {
+func (s *state) batchOf(p *dedupe.ProducerState, i int, loss offlinelog.Loss) (frame keyrules.Duplicates, lost bool) {
 	first, last, base := p.Batch(i)
 	frame.Identity = batch.Identity{ID: p.ID, Epoch: p.Epoch(), First: first, Last: last}
 	frame.Response = p.Decide(frame.Identity).Base
@@ -113,8 +113,8 @@ func (s *state) batchOf(p *dedupe.ProducerState, i int, loss raftlog.Loss) (fram
 //
 // The originals of a dropped batch can be lost in part. A stored batch is lost as a whole, so only its first
 // offset from the log start on counts: a gap may cover the end that compaction had removed from it.
-func isLost(frame keyrules.Duplicates, dropped bool, loss raftlog.Loss) bool {
-	offsets := raftlog.OffsetRange{First: max(frame.Response, loss.Head.First), Next: frame.Response + frame.LastDelta() + 1}
+func isLost(frame keyrules.Duplicates, dropped bool, loss offlinelog.Loss) bool {
+	offsets := offlinelog.OffsetRange{First: max(frame.Response, loss.Head.First), Next: frame.Response + frame.LastDelta() + 1}
 	if !dropped {
 		offsets.Next = min(offsets.Next, offsets.First+1)
 	}

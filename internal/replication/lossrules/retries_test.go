@@ -13,12 +13,12 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
-func walkOf(entries []seglog.Entry) raftlog.EntryWalk {
+func walkOf(entries []seglog.Entry) offlinelog.EntryWalk {
 	return func(visit func(seglog.Entry, batch.Header) error) (err error) {
 		for i := 0; err == nil && i < len(entries); i++ {
 			err = visit(entries[i], batch.Header{})
@@ -29,7 +29,7 @@ func walkOf(entries []seglog.Entry) raftlog.EntryWalk {
 
 // afterLoss returns the table that results from ForgetLost. It checks that a call which follows a crash at
 // any entry returns just the rest.
-func afterLoss(t *testing.T, table *dedupe.Table, loss raftlog.Loss) *dedupe.Table {
+func afterLoss(t *testing.T, table *dedupe.Table, loss offlinelog.Loss) *dedupe.Table {
 	t.Helper()
 	snap := snapshot.Snapshot{Body: table.AppendTo(nil), NextOffset: 1 << 20}
 	entries, err := Rules{}.ForgetLost(snap, loss, 0, walkOf(nil))
@@ -61,7 +61,7 @@ func TestReplayDoesNotBringBackLearnedKeysOfLostRecords(t *testing.T) {
 	var entries []seglog.Entry
 	snap := snapshot.Snapshot{NextOffset: 20}
 	(&state{State: sections.State{Keys: keys}, table: dedupe.New(dedupe.RulesVersion, 0)}).Encode(&snap)
-	loss := raftlog.Loss{Head: raftlog.OffsetRange{Next: 10}}
+	loss := offlinelog.Loss{Head: offlinelog.OffsetRange{Next: 10}}
 
 	for range 2 { // the second call adds nothing
 		added, err := Rules{}.ForgetLost(snap, loss, 10, walkOf(entries))
@@ -93,7 +93,7 @@ func TestNoRetryIsAcknowledgedWithLostOffset(t *testing.T) {
 			first := batch.AddSequence(math.MaxInt32-2, int32(2*i))
 			return batch.Identity{ID: 7, Epoch: 3, First: first, Last: batch.AddSequence(first, 1)}
 		}
-		table, loss := dedupe.New(dedupe.RulesVersion, 1), raftlog.Loss{Gaps: []raftlog.OffsetRange{{Next: 1}}}
+		table, loss := dedupe.New(dedupe.RulesVersion, 1), offlinelog.Loss{Gaps: []offlinelog.OffsetRange{{Next: 1}}}
 		for i, kind := range window {
 			base := batch.Offset(10 * (i + 1))
 			switch kind {
@@ -105,7 +105,7 @@ func TestNoRetryIsAcknowledgedWithLostOffset(t *testing.T) {
 				table.RecordDuplicates(idOf(i), base, dedupe.NoOffset)
 			}
 			if kind == 'S' || kind == 'D' {
-				loss.Gaps = append(loss.Gaps, raftlog.OffsetRange{First: base, Next: base + 1})
+				loss.Gaps = append(loss.Gaps, offlinelog.OffsetRange{First: base, Next: base + 1})
 			}
 		}
 		after := afterLoss(t, table, loss)
@@ -127,11 +127,11 @@ func TestNoRetryIsAcknowledgedWithLostOffset(t *testing.T) {
 
 func TestPartOfBatchInLoss(t *testing.T) {
 	frame := keyrules.Duplicates{Identity: batch.Identity{Last: 9}, Response: 100}
-	end := raftlog.OffsetRange{First: 105, Next: 200}
-	if gap := (raftlog.Loss{Gaps: []raftlog.OffsetRange{end}}); isLost(frame, false, gap) || !isLost(frame, true, gap) {
+	end := offlinelog.OffsetRange{First: 105, Next: 200}
+	if gap := (offlinelog.Loss{Gaps: []offlinelog.OffsetRange{end}}); isLost(frame, false, gap) || !isLost(frame, true, gap) {
 		t.Error("a gap over the end of a batch must cost a dropped batch, and not a compacted one")
 	}
-	if !isLost(frame, false, raftlog.Loss{Head: end}) {
+	if !isLost(frame, false, offlinelog.Loss{Head: end}) {
 		t.Error("a batch that contains the log start is not lost with the beginning of the log")
 	}
 }
@@ -142,7 +142,7 @@ func TestWindowStaysIfFramesCannotExpressIt(t *testing.T) {
 		table := dedupe.New(rules, 0)
 		table.Record(batch.Identity{ID: 7}, 0, 0)
 		table.Record(batch.Identity{ID: 7, First: 1, Last: last}, 1, 0)
-		if afterLoss(t, table, raftlog.Loss{Head: raftlog.OffsetRange{Next: 1}}).Checksum() != table.Checksum() {
+		if afterLoss(t, table, offlinelog.Loss{Head: offlinelog.OffsetRange{Next: 1}}).Checksum() != table.Checksum() {
 			t.Errorf("rules %d: the producer state has changed", rules)
 		}
 	}

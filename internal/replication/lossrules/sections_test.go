@@ -8,7 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/replication/sharestate"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/testutil/sectiontest"
@@ -28,7 +28,7 @@ func TestRewindForgetsWhatShareGroupsHaveFinishedLater(t *testing.T) {
 	walk := func(visit func(seglog.Entry, batch.Header) error) error {
 		return visit(seglog.Entry{Kind: seglog.KindShare, Data: finished.AppendTo(nil)}, batch.Header{})
 	}
-	rewound, err := rules.Rewind(later, 4, raftlog.Loss{}, walk)
+	rewound, err := rules.Rewind(later, 4, offlinelog.Loss{}, walk)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +49,7 @@ func TestRewindForgetsLaterAppendTimes(t *testing.T) {
 	later := snapshot.Snapshot{NextOffset: 9, Sections: example.Encode(), Body: rules.Empty()}
 
 	noEntries := func(func(seglog.Entry, batch.Header) error) error { return nil }
-	rewound, err := rules.Rewind(later, example.AppendTimes.End()-1, raftlog.Loss{}, noEntries)
+	rewound, err := rules.Rewind(later, example.AppendTimes.End()-1, offlinelog.Loss{}, noEntries)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func TestRewindAndReplayKeepEverySection(t *testing.T) {
 		{seglog.Entry{Kind: seglog.KindCompact, Data: example.Compaction.AppendTo(nil)}, uncompacted},
 	} {
 		walk := func(visit func(seglog.Entry, batch.Header) error) error { return visit(c.entry, batch.Header{}) }
-		state, err := rules.Rewind(later, later.NextOffset, raftlog.Loss{}, walk)
+		state, err := rules.Rewind(later, later.NextOffset, offlinelog.Loss{}, walk)
 		if err != nil {
 			t.Fatal(err)
 		}

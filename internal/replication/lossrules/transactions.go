@@ -6,12 +6,12 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
-// Tracker implements raftlog.TransactionTracker. It finds the transactions that are open after the
+// Tracker implements offlinelog.TransactionTracker. It finds the transactions that are open after the
 // entries that stay, and their markers among the lost ones. Call Load first.
 type Tracker struct {
 	txns txnstate.State
@@ -25,7 +25,7 @@ type Tracker struct {
 	markers map[batch.ProducerID][]byte
 }
 
-// Load implements raftlog.TransactionTracker.
+// Load implements offlinelog.TransactionTracker.
 func (t *Tracker) Load(snap snapshot.Snapshot) error {
 	txns, err := txnstate.Parse(snap.Sections[sections.TransactionsTag])
 	*t = Tracker{
@@ -35,7 +35,7 @@ func (t *Tracker) Load(snap snapshot.Snapshot) error {
 	return err
 }
 
-// Keep implements raftlog.TransactionTracker.
+// Keep implements offlinelog.TransactionTracker.
 func (t *Tracker) Keep(e seglog.Entry) error {
 	if e.Kind == seglog.KindBegin {
 		begin, err := txnstate.ParseBegin(e.Data)
@@ -61,7 +61,7 @@ func (t *Tracker) Keep(e seglog.Entry) error {
 	return t.txns.ApplyBatch(h, e.Data)
 }
 
-// Lose implements raftlog.TransactionTracker. A producer's first marker belongs to its open
+// Lose implements offlinelog.TransactionTracker. A producer's first marker belongs to its open
 // transaction, unless a begin frame precedes it. The open transaction's marker was then left out.
 func (t *Tracker) Lose(e seglog.Entry) {
 	switch e.Kind {
@@ -85,12 +85,12 @@ func (t *Tracker) noteEnd(id batch.ProducerID, marker []byte) {
 	}
 }
 
-// Open implements raftlog.TransactionTracker.
-func (t *Tracker) Open() (open []raftlog.Transaction) {
+// Open implements offlinelog.TransactionTracker.
+func (t *Tracker) Open() (open []offlinelog.Transaction) {
 	for _, o := range t.txns.All() {
-		offsets := raftlog.OffsetRange{First: o.FirstOffset, Next: max(t.loaded, t.ends[o.ID])}
+		offsets := offlinelog.OffsetRange{First: o.FirstOffset, Next: max(t.loaded, t.ends[o.ID])}
 		if offsets.Len() > 0 {
-			open = append(open, raftlog.Transaction{Producer: o.ID, Offsets: offsets, Coordinator: o.Coordinator, Marker: t.markers[o.ID]})
+			open = append(open, offlinelog.Transaction{Producer: o.ID, Offsets: offsets, Coordinator: o.Coordinator, Marker: t.markers[o.ID]})
 		}
 	}
 	return open

@@ -49,7 +49,7 @@ func (r *Replica) Erase(pace func(written int) error) error {
 	}
 	err := r.prefix.EraseHidden(step)
 	if err == nil {
-		err = log.Trim(r.obsoleteBefore(), lossrules.Rules{}, step)
+		err = log.Trim(r.obsoleteBefore(), lossrules.Rules{}.Load, step)
 	}
 	return r.passError(err)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -23,7 +23,7 @@ var errUndecided = errors.New("read_committed consumers stop at transactions wit
 
 // readOnlyLog serves the reads of a Replica from OpenReadOnly.
 type readOnlyLog struct {
-	*raftlog.ReadOnlyLog
+	*offlinelog.ReadOnlyLog
 	outcomes *txnstate.Salvage
 	report   func(error)
 }
@@ -36,7 +36,7 @@ type readOnlyLog struct {
 // OpenReadOnly reads the log from its newest snapshot on. Open transactions can never end here, so
 // they do not hold back the last stable offset. A read_committed read fails at their batches.
 func OpenReadOnly(
-	id raftid.Replica, term batch.Term, err error, log *raftlog.ReadOnlyLog, report func(error),
+	id raftid.Replica, term batch.Term, err error, log *offlinelog.ReadOnlyLog, report func(error),
 ) *Replica {
 	r := OpenOffline(term, err)
 	r.readOnly = &readOnlyLog{ReadOnlyLog: log, outcomes: readOutcomes(log, report), report: report}
@@ -59,7 +59,7 @@ func OpenReadOnly(
 
 // readOutcomes finds out how the transactions of a log have ended. After an error, which it passes
 // to report, those that it has not seen end are undecided.
-func readOutcomes(log *raftlog.ReadOnlyLog, report func(error)) *txnstate.Salvage {
+func readOutcomes(log *offlinelog.ReadOnlyLog, report func(error)) *txnstate.Salvage {
 	state, err := txnstate.Parse(log.Snapshot.Sections[sections.TransactionsTag])
 	if err != nil {
 		report(fmt.Errorf("read the transactions of the snapshot: %w", err))

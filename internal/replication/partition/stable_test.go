@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/sections"
+	"github.com/oncemq/oncemq/internal/storage/offlinelog"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
@@ -169,7 +170,7 @@ func countAbortedLists(t *testing.T, cfg raftlog.Config) (count int) {
 // the intact committed records that it got an error for.
 func (m *txnModel) checkReadOnly(cfg raftlog.Config) (hidden []batch.Offset) {
 	m.T.Helper()
-	log, err := raftlog.OpenReadOnly(cfg)
+	log, err := offlinelog.OpenReadOnly(cfg)
 	must(m.T, err)
 	p := OpenReadOnly(cfg.Identity.Replica, 1, ErrCorrupt, log, func(error) {})
 	cleanPoint := m.leader().p.Cleaning().CleanPoint

@@ -98,7 +98,7 @@ func checkUnused(fsys vfs.FS, path string) error {
 	if prefix.OwnsFile(filepath.Base(path)) {
 		return &seglog.CorruptionError{File: path, Detail: "partition was compacted, but the state file has no record of its replica"}
 	}
-	if !strings.HasSuffix(path, segmentSuffix) {
+	if !strings.HasSuffix(path, SegmentSuffix) {
 		return nil
 	}
 	file, err := fsys.Open(path)

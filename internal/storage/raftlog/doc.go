@@ -42,9 +42,8 @@
 // then completes a pending intent, finds the newest valid snapshot, verifies the segments after it,
 // and fills the ring with their entries.
 //
-// Patch repairs corruption from other replicas. The files offline_*.go work on a group that is not
-// open: Inspect reports corruption, OpenReadOnly reads around it, and DiscardCorrupt gives up the
-// records that it has destroyed.
+// Patch repairs corruption from other replicas. Package offlinelog inspects a group that is not
+// open, and gives up the records that corruption has destroyed. It works through Closed.
 //
 // # Invariants
 //
@@ -68,8 +67,9 @@
 //  7. A snapshot is durable before the segments that it replaces are removed. A corrupt or missing
 //     snapshot costs time, not data: an older one and the entries after it give the same state.
 //  8. Every multi-step change (truncation, snapshot install, DeleteGroups, SetAside,
-//     DiscardCorrupt) syncs an intent to the state file before its first step, and is redone from
-//     the start after a crash. Nothing else is written for the group until the intent is done.
+//     ForceSoleVoter, Closed.BeginDiscard) syncs an intent to the state file before its first step,
+//     and is redone from the start after a crash. Nothing else is written for the group until the
+//     intent is done.
 //  9. Entries that are applied, recorded as committed or covered by a snapshot are never
 //     overwritten.
 //  10. A received snapshot is durable under a name that startup ignores before its install intent
@@ -95,7 +95,5 @@
 //     only with a manifest whose runs hold all keys below its KeysNeeded. The runs may end above
 //     the snapshot and, after an install, above the log. On a leader that serves clients, they
 //     never end above the log.
-//  19. A partition gives up records by one procedure (offline_loss.go), and does not open until
-//     that has ended. It then has a snapshot at the start of its log, from which the later ones
-//     follow (offline_rewind.go), and no idempotency key of a lost record.
+//  19. A partition does not open while it gives up records (lossfile.go).
 package raftlog

@@ -97,7 +97,8 @@ func resumeWithCrashes(t *testing.T, c *followerScript, disk *memfs.FS) (statefi
 	must(t, err)
 	active, pending := state.Pending(1)
 	cfg.State, cfg.SameBoot = state, report.SameBoot
-	if i := Inspect(cfg); i.Err != nil || i.Salvageable || i.PendingIntent != intentNames[active.Kind] {
+	names := map[statefile.IntentKind]string{statefile.IntentTruncate: "truncate", statefile.IntentInstall: "install"}
+	if i := InspectForTest(cfg); i.Err != nil || i.Salvageable || i.PendingIntent != names[active.Kind] {
 		t.Fatalf("Inspect = %+v, want only the pending intent", i)
 	}
 	l, _, err := OpenGroup(cfg)

@@ -110,7 +110,7 @@ func deletions(t *testing.T) []deletion {
 			whole, "index 4 from 3 with [], entries 5 to 11", "index 7 from 6 with [], entries 8 to 11",
 		}},
 		{"trim", threeSegments(1), func(_ *testing.T, l *Log) error {
-			return l.Trim(1, testRules{}, func(int) error { return nil })
+			return l.Trim(1, loadOpaque, func(int) error { return nil })
 		}, []string{whole, "index 2 from 1 with [], entries 3 to 11"}},
 		{"truncation", withSuffix, func(_ *testing.T, l *Log) error { return l.truncateNow(16) }, []string{
 			keyedRuns + ", entries 11 to 18", keyedOld,

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -109,20 +110,6 @@ func (i injectEachIf) Inject(op errfs.Op) error { return i(op) }
 
 func (i injectEachIf) String() string { return "each if" }
 
-// readOnly fails the test on any operation that modifies the disk.
-type readOnly struct{ t testing.TB }
-
-func (r readOnly) Inject(op errfs.Op) error {
-	switch op.Kind {
-	case errfs.OpOpen, errfs.OpRead, errfs.OpSize, errfs.OpList, errfs.OpClose:
-	default:
-		r.t.Errorf("%v on a read-only disk", op)
-	}
-	return nil
-}
-
-func (r readOnly) String() string { return "read only" }
-
 // filesOf returns the content of all files in a directory.
 func filesOf(t testing.TB, mem *memfs.FS, dir string) map[string]string {
 	t.Helper()
@@ -207,3 +194,14 @@ func deleting(s *statefile.File) []raftid.Group {
 func hasVoidRecord(s *statefile.File, g raftid.Group) bool {
 	return s.WALLayout().Valid() && s.Voids(g, s.WALLayout().Start)
 }
+
+// Inspected is the part of an offlinelog.Inspection that these tests check.
+type Inspected struct {
+	Err           error
+	Salvageable   bool
+	PendingIntent string
+	Prefix        prefix.Inspection
+}
+
+// InspectForTest is offlinelog.Inspect. That package imports this one, so inspect_test.go sets it.
+var InspectForTest func(Config) Inspected

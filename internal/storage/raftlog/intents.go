@@ -25,7 +25,7 @@ func (l *Log) resumeIntent() error {
 	case !pending:
 		return nil
 	case active.Kind == statefile.IntentDiscard:
-		return executeDiscard(l.cfg, active.Index)
+		return Closed(l.cfg).ExecuteDiscard(active.Index)
 	case active.Kind == statefile.IntentInstall:
 		return executeInstall(l.cfg, active.Index)
 	case active.Kind == statefile.IntentForce:

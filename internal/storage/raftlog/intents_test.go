@@ -80,7 +80,7 @@ func TestDeleteSurvivesEveryCrash(t *testing.T) {
 			if _, _, err := OpenGroup(cfg); !errors.Is(err, fs.ErrNotExist) {
 				t.Fatalf("before %v: OpenGroup during deletion = %v, want fs.ErrNotExist", op, err)
 			}
-			if i := Inspect(cfg); i.PendingIntent != "delete" {
+			if i := InspectForTest(cfg); i.PendingIntent != "delete" {
 				t.Fatalf("before %v: Inspect = %+v, want a pending delete", op, i)
 			}
 		}

@@ -39,6 +39,9 @@ type Config struct {
 	// InitialSnapshot is the snapshot that the group was created with, or nil if unknown. It is
 	// used if no snapshot is valid and the log still starts there.
 	InitialSnapshot *snapshot.Snapshot
+
+	// Only package offlinelog needs the next four fields.
+
 	// Alone, for DiscardCorrupt, Settle and AppendBatches, means that this replica is known to be
 	// the only member, whatever its snapshots and entries show. Otherwise they must show that it
 	// always was.
@@ -52,6 +55,7 @@ type Config struct {
 	// LearnsKeys, for Inspect, DiscardCorrupt and Settle, means that the partition is a mirror that
 	// can learn idempotency keys from its records again.
 	LearnsKeys bool
+
 	// SegmentBytes and SegmentEntries limit a segment; 0 selects the seglog default.
 	SegmentBytes   int64
 	SegmentEntries int

@@ -1,8 +1,6 @@
 package raftlog
 
 import (
-	"errors"
-	"fmt"
 	"slices"
 	"testing"
 
@@ -106,56 +104,6 @@ func TestCommitOfMembershipEntriesSurvivesPowerCut(t *testing.T) {
 		g.store(step.term, step.first, step.commit, step.changes...)
 		if got := g.restart(g.flushed); got != step.want {
 			t.Fatalf("after %s: commit index = %d, want %d", step.what, got, step.want)
-		}
-	}
-}
-
-// However much of a move DiscardCorrupt removes, the replica must start as the only member.
-func TestDiscardLeavesMovedReplicaAlone(t *testing.T) {
-	g := newMovedGroup(t)
-	g.store(2, 2, 2, nil)
-	for i, change := range append(moveHere(), nil) { // one segment each, without snapshots
-		g.writer.Roll()
-		g.store(2, uint64(3+i), uint64(3+i), change)
-	}
-	g.flushers.Close()
-	must(t, errors.Join(g.log.Close(), g.cfg.State.Close()))
-	intact := g.disk
-	for lost := range raftid.Index(6) {
-		for what, corrupt := range map[string]func(path func(raftid.Index, string) string){
-			"end": func(path func(raftid.Index, string) string) {
-				corruptByte(t, g.disk, path(2+lost, ".log"), seglog.HeaderBytes+30)
-			},
-			"start": func(path func(raftid.Index, string) string) {
-				must(t, g.disk.Remove(path(2, snapshot.Suffix)))
-				for i := range lost {
-					must(t, errors.Join(g.disk.Remove(path(2+i, ".log")), g.disk.Remove(path(2+i, ".idx"))))
-				}
-			},
-		} {
-			g.disk = intact.CrashClone(0, nil)
-			corrupt(func(first raftid.Index, suffix string) string {
-				return fmt.Sprintf("%s/%020d%s", g.cfg.Dir, first, suffix)
-			})
-			g.cfg.FS, g.cfg.Alone = g.disk, false
-			g.cfg.State, _ = openState(t, g.disk, boot1)
-			if Inspect(g.cfg).Salvageable {
-				t.Fatalf("%s %d: salvageable without proof that the replica is alone", what, lost)
-			}
-			g.cfg.Alone = true
-			must(t, discardAsPlanned(g.cfg))
-			commit, members := g.restart(g.disk.CrashClone(0, nil)), g.log.snap.Members
-			for _, e := range g.log.ring {
-				if e.GetType() == pb.EntryConfChangeV2 && e.GetIndex() <= commit {
-					change, err := snapshot.DecodeChange(e.GetData())
-					must(t, err)
-					members, err = members.After(change)
-					must(t, err)
-				}
-			}
-			if !members.IsOnly(uint64(logReplica)) {
-				t.Errorf("%s %d: committed membership = %+v, want only this replica", what, lost, members)
-			}
 		}
 	}
 }

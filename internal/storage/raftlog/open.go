@@ -64,8 +64,8 @@ func (l *Log) open() (Report, error) {
 	}
 
 	// Only an operator may give up records, so a start does not finish or accept a loss.
-	if unfinished, err := readLossFile(l.cfg); unfinished != nil || err != nil {
-		return Report{}, cmp.Or(err, errLossUnfinished(l.cfg))
+	if _, unfinished, err := Closed(l.cfg).ReadLossFile(); unfinished || err != nil {
+		return Report{}, cmp.Or(err, Closed(l.cfg).UnfinishedLoss())
 	}
 	if err := checkEndKnown(l.cfg); err != nil {
 		return Report{}, err

@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -238,4 +240,43 @@ func (l *Log) removeSnapshot(index raftid.Index) error {
 		l.segments.Fail(err)
 	}
 	return err
+}
+
+// MayPatchKeyRuns reports whether the log seems to have all the keys that still count in its corrupt
+// runs, so that it is worth closing for offlinelog.PatchKeyRuns. It verifies the runs whose keys the
+// log lacks, and any error counts as no. floor is as for that call. It is safe for concurrent use.
+func (l *Log) MayPatchKeyRuns(ctx context.Context, floor func([]byte) batch.Offset) bool {
+	found, err := findSnapshots(l.cfg)
+	if err != nil || l.segments.Corrupt() {
+		return false
+	}
+	learnedBelow, err := l.learnedBelow()
+	if err != nil {
+		return false
+	}
+
+	m := l.prefix.Manifest()
+	countsFrom := floor(found.newest.Sections[snapshot.KeyRunsTag])
+	storedFrom := max(m.Start, m.CleanPoint, found.newest.LogStart, l.segments.FirstOffset(), learnedBelow)
+	return !slices.ContainsFunc(m.Runs, func(f prefix.File) bool {
+		lacksKeys := max(f.First, countsFrom) < min(f.Next, storedFrom)
+		return lacksKeys && l.prefix.VerifyFile(f, func(int) error { return ctx.Err() }) != nil
+	})
+}
+
+// learnedBelow returns the end of the keys that the partition has learned, which have no keys frames.
+func (l *Log) learnedBelow() (end batch.Offset, _ error) {
+	indexes, err := l.segments.FrameIndexes(seglog.KindKeySettings, 0, l.segments.LastIndex(), math.MaxInt)
+	if err != nil {
+		return 0, err
+	}
+
+	for _, index := range indexes {
+		e, err := l.segments.Entry(index)
+		if err != nil {
+			return 0, err
+		}
+		end = max(end, keyindex.LearnedBelow(e.Data))
+	}
+	return end, nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -91,4 +92,26 @@ func (l *Log) CheckKeysWithinLog() error {
 			"log ends at offset %d, but the key runs end at %d: committed records are missing", end, keysEnd)}
 	}
 	return nil
+}
+
+// cutToLog removes what the prefix and the key runs have beyond the end of the log, whose offsets
+// new records will take. They are ahead of it after an install, and after the loss of a part of the
+// WAL.
+func (l *Log) cutToLog() error {
+	if err := l.prefix.Cut(l.prefixCut()); err != nil {
+		return err
+	}
+	return keyindex.Cut(l.prefix.Keys(), l.segments.NextOffset())
+}
+
+// prefixCut returns the offset at which to cut the prefix, so that the log's next records can take
+// the offsets after its end. A prefix is ahead of its log after an install, until the entries have
+// followed. It then gives way to all of the segments, which still have the records that were
+// removed for the newer ones beyond the end.
+func (l *Log) prefixCut() batch.Offset {
+	m, end := l.prefix.Manifest(), l.segments.NextOffset()
+	if m.CleanPoint <= end {
+		return end
+	}
+	return min(max(l.segments.FirstOffset(), m.Start), end)
 }

@@ -102,7 +102,7 @@ func ShedIndexes(cfg Config, before raftid.Index) error {
 		if first, ok := parseSegmentName(name); !ok || first >= before {
 			continue
 		}
-		file, err := cfg.FS.Open(filepath.Join(cfg.Dir, strings.TrimSuffix(name, segmentSuffix)+indexSuffix))
+		file, err := cfg.FS.Open(filepath.Join(cfg.Dir, strings.TrimSuffix(name, SegmentSuffix)+indexSuffix))
 		if err == nil {
 			err = errors.Join(file.Truncate(0), file.Close())
 		}

@@ -9,7 +9,6 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
 var opaqueSections = snapshot.Sections{testTag: []byte("opaque")}
@@ -90,7 +89,7 @@ func TestTrimKeepsSections(t *testing.T) {
 	logStart := seglog.Entry{Kind: seglog.KindLogStart, Version: payloadVersion, Term: 1, Data: []byte{7: 1}}
 	must(t, l.segments.Append([]seglog.Entry{logStart}))
 
-	must(t, l.Trim(1, testRules{}, func(int) error { return nil }))
+	must(t, l.Trim(1, loadOpaque, func(int) error { return nil }))
 	must(t, l.Close())
 	wantSections(t, l.cfg, 2, 4, 7)
 }
@@ -106,22 +105,12 @@ func TestPatchSnapshotKeepsSections(t *testing.T) {
 func TestPatchOfClosedLogKeepsSections(t *testing.T) {
 	l := logWithSections(t)
 	must(t, l.Close())
-	must(t, quarantineSnapshots(l.cfg, func(raftid.Index) bool { return true }))
+	must(t, Closed(l.cfg).QuarantineSnapshots(func(raftid.Index) bool { return true }))
 	_, _, openErr := OpenGroup(l.cfg)
 
 	_, err := Patch(t.Context(), l.cfg, openErr, snapshotLenders(t), nil)
 	must(t, err)
 	wantSections(t, l.cfg, 7)
-}
-
-// The first batch is lost, so a new first snapshot is derived and the later ones are replaced.
-func TestDiscardCorruptKeepsSections(t *testing.T) {
-	l := logWithSections(t)
-	must(t, l.Close())
-	flipByte(t, l.cfg.FS.(*memfs.FS), seglog.SegmentPath(l.cfg.Dir, 2), seglog.HeaderBytes+batch.HeaderSize)
-
-	must(t, discardAsPlanned(l.cfg))
-	wantSections(t, l.cfg, 2, 4, 7)
 }
 
 func TestUnknownSectionIsNeitherLoadedNorBorrowed(t *testing.T) {
@@ -156,4 +145,18 @@ func TestWALReplayReadsSections(t *testing.T) {
 			t.Errorf("schema %v: ReplayWAL = %+v, %v, want %d groups missing", schema, report, err, missing)
 		}
 	}
+}
+
+// opaqueState is a ReplayedState that only keeps its sections.
+type opaqueState struct{ sections snapshot.Sections }
+
+func loadOpaque(snap snapshot.Snapshot) (ReplayedState, error) {
+	return opaqueState{snap.Sections}, nil
+}
+
+func (opaqueState) Apply(seglog.Entry, batch.Header) error { return nil }
+
+func (s opaqueState) Encode(snap *snapshot.Snapshot) {
+	snap.Body = []byte("opaque")
+	snap.Sections = s.sections
 }

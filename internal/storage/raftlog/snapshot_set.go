@@ -23,7 +23,8 @@ import (
 )
 
 const (
-	segmentSuffix = ".log"
+	// SegmentSuffix ends the name of a segment's log file.
+	SegmentSuffix = ".log"
 	indexSuffix   = ".idx"
 )
 
@@ -117,8 +118,8 @@ func (l *Log) MissingSnapshots() []raftid.Index {
 }
 
 // LacksStart reports whether no snapshot precedes the first records of a log that was just opened;
-// see Inspection.LacksStart. Unless verify is set it reads nothing, and so takes a corrupt snapshot
-// for valid.
+// see offlinelog.Inspection.LacksStart. Unless verify is set it reads nothing, and so takes a corrupt
+// snapshot for valid.
 func (l *Log) LacksStart(verify bool) bool {
 	if verify {
 		_, _ = l.oldestSnapshot() // which drops the corrupt ones from the set
@@ -281,7 +282,13 @@ func segmentNames(cfg Config) ([]raftid.Index, error) {
 }
 
 func parseSegmentName(name string) (raftid.Index, bool) {
-	digits, ok := strings.CutSuffix(name, segmentSuffix)
+	digits, ok := strings.CutSuffix(name, SegmentSuffix)
 	first, err := strconv.ParseUint(digits, 10, 64)
 	return raftid.Index(first), ok && err == nil && len(digits) == 20
+}
+
+// IsForeign reports whether a finding of seglog.Inspect is a file that belongs to no log.
+func IsForeign(f seglog.Finding) bool {
+	_, ok := parseSegmentName(strings.Replace(filepath.Base(f.File), ".idx", SegmentSuffix, 1))
+	return f.Index == 0 && !ok && filepath.Ext(f.File) != ""
 }

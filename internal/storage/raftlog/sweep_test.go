@@ -149,7 +149,7 @@ var waysOfWriting = []wayOfWriting{
 		)
 	}},
 	{name: "trim", typical: "create .trim", prepare: sealWithSnapshot, act: func(n *sweepNode, g *walGroup) {
-		n.background(func() error { return g.log.Trim(1, testRules{}, func(int) error { return nil }) })
+		n.background(func() error { return g.log.Trim(1, loadOpaque, func(int) error { return nil }) })
 	}},
 	{name: "key run and manifest", typical: "create .prefix.tmp", act: publishKeyRun},
 	{name: "creation of a replica", typical: "rename " + snapshot.Suffix, act: createReplica},
@@ -200,7 +200,7 @@ func sealWithSnapshot(n *sweepNode, g *walGroup) {
 func publishKeyRun(n *sweepNode, g *walGroup) {
 	publish := func() error {
 		keys := g.log.Prefix().Keys()
-		run, err := keyindex.WriteRun(keys, 0, 1, []keyindex.Row{rowAt(0)})
+		run, err := keyindex.WriteRun(keys, 0, 1, []keyindex.Row{{}})
 		if err == nil {
 			err = keys.Publish(prefix.KeyChange{Add: []*prefix.Run{run}, End: 1})
 		}
@@ -208,7 +208,7 @@ func publishKeyRun(n *sweepNode, g *walGroup) {
 	}
 
 	n.background(publish, n.afterPowerLoss(g, func(cfg Config) {
-		if i := Inspect(cfg); i.Err != nil || len(i.Prefix.Runs) != 1 || len(i.Prefix.Findings) > 0 {
+		if i := InspectForTest(cfg); i.Err != nil || len(i.Prefix.Runs) != 1 || len(i.Prefix.Findings) > 0 {
 			n.t.Errorf("prefix = %+v, %v, want one intact key run", i.Prefix, i.Err)
 		}
 	}))
@@ -227,7 +227,7 @@ func createReplica(n *sweepNode, _ *walGroup) {
 	}
 
 	n.background(create, n.afterPowerLoss(g, func(cfg Config) {
-		if err := Inspect(cfg).Err; err != nil {
+		if err := InspectForTest(cfg).Err; err != nil {
 			n.t.Errorf("the new replica does not open: %v", err)
 		}
 	}))

@@ -13,6 +13,17 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
+// ReplayedState is the part of a partition's state that is opaque here.
+type ReplayedState interface {
+	// Apply applies the next entry exactly as a replica does.
+	Apply(seglog.Entry, batch.Header) error
+	// Encode sets the Body and Sections of a snapshot.
+	Encode(*snapshot.Snapshot)
+}
+
+// StateLoader returns the state in a snapshot.
+type StateLoader func(snapshot.Snapshot) (ReplayedState, error)
+
 // Trim removes the batches that end at or below an offset, and that DropBefore cannot remove because
 // no snapshot follows them directly. It derives that snapshot by a replay, and copies the rest of
 // their last segment. The offset must be an applied log start offset or the clean point.
@@ -23,10 +34,10 @@ import (
 // pace is called for each entry with the bytes to be written, and its error ends the call.
 // seglog.ErrOutOfRange means that the segment was removed meanwhile. Trim is safe for concurrent
 // use with everything but another Trim and Close.
-func (l *Log) Trim(offset batch.Offset, rules LossRules, pace func(written int) error) error {
+func (l *Log) Trim(offset batch.Offset, load StateLoader, pace func(written int) error) error {
 	err := l.settleTrim() // the previous call may have failed to
 	if err == nil {
-		err = l.trim(offset, rules, pace)
+		err = l.trim(offset, load, pace)
 	}
 	if err = errors.Join(err, l.settleTrim()); err != nil {
 		return fmt.Errorf("trim group %d to offset %d: %w", l.group, offset, l.PrefixError(err))
@@ -34,7 +45,7 @@ func (l *Log) Trim(offset batch.Offset, rules LossRules, pace func(written int) 
 	return nil
 }
 
-func (l *Log) trim(offset batch.Offset, rules LossRules, pace func(written int) error) error {
+func (l *Log) trim(offset batch.Offset, load StateLoader, pace func(written int) error) error {
 	newest, segments := l.snapshots.newest(), l.segments.Segments()
 	oldest := segments[0]
 	sealed := slices.ContainsFunc(segments, func(s seglog.SegmentInfo) bool { return s.First == newest+1 && s.FirstOffset > offset })
@@ -48,7 +59,7 @@ func (l *Log) trim(offset batch.Offset, rules LossRules, pace func(written int) 
 	if offset, _ = ranges[0].Offsets(); offset == oldest.FirstOffset {
 		return nil
 	}
-	snap, err := l.replayTo(oldest.First, newest, offset, rules, pace)
+	snap, err := l.replayTo(oldest.First, newest, offset, load, pace)
 	switch {
 	case l.RetainedFrom() != oldest.First:
 		return seglog.ErrOutOfRange
@@ -60,12 +71,12 @@ func (l *Log) trim(offset batch.Offset, rules LossRules, pace func(written int) 
 
 // replayTo returns the snapshot after the batch that ends at an offset. That batch is among the
 // entries from first through last, which both border on a snapshot.
-func (l *Log) replayTo(first, last raftid.Index, offset batch.Offset, rules LossRules, pace func(written int) error) (snapshot.Snapshot, error) {
+func (l *Log) replayTo(first, last raftid.Index, offset batch.Offset, load StateLoader, pace func(written int) error) (snapshot.Snapshot, error) {
 	snap, err := readGroupSnapshot(l.cfg, first-1)
 	if err != nil {
 		return snap, err
 	}
-	state, err := rules.Load(snap)
+	state, err := load(snap)
 	var entries []seglog.Entry
 	for ; err == nil && snap.NextOffset < offset; entries = entries[1:] {
 		if len(entries) == 0 {
@@ -75,7 +86,7 @@ func (l *Log) replayTo(first, last raftid.Index, offset batch.Offset, rules Loss
 		}
 		e := entries[0]
 		h, _ := batch.ParseHeader(e.Data) // only that of a batch is used
-		err = errors.Join(advanceSnapshot(&snap, e, h), state.Apply(e, h), pace(0))
+		err = errors.Join(AdvanceSnapshot(&snap, e, h), state.Apply(e, h), pace(0))
 	}
 	if err != nil {
 		return snap, err
@@ -89,8 +100,8 @@ func (l *Log) replayTo(first, last raftid.Index, offset batch.Offset, rules Loss
 	return snap, nil
 }
 
-// advanceSnapshot applies the next entry to the fields that a ReplayedState does not have.
-func advanceSnapshot(snap *snapshot.Snapshot, e seglog.Entry, h batch.Header) error {
+// AdvanceSnapshot applies the next entry to the fields that a ReplayedState does not have.
+func AdvanceSnapshot(snap *snapshot.Snapshot, e seglog.Entry, h batch.Header) error {
 	snap.Index, snap.Term = snap.Index+1, e.Term
 	switch e.Kind {
 	case seglog.KindBatch:

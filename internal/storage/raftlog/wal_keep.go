@@ -147,11 +147,10 @@ func (r *replay) wouldOpen(last segmentID, schema snapshot.Schema) bool {
 		return false
 	}
 
-	var i Inspection
-	i.State, _ = r.state.Group(last.group)
+	recorded, _ := r.state.Group(last.group)
 	if point, ok := r.ends[last.group]; ok {
-		i.State.RecoveryPoint = point
+		recorded.RecoveryPoint = point
 	}
-	i.Prefix = prefix.Inspection{CleanPoint: store.Manifest().CleanPoint, KeysEnd: store.Manifest().KeysEnd}
-	return i.checkOpenable(cfg, found.newest) == nil
+	bounds := prefix.Inspection{CleanPoint: store.Manifest().CleanPoint, KeysEnd: store.Manifest().KeysEnd}
+	return checkOpenable(cfg, found.newest, recorded, bounds) == nil
 }

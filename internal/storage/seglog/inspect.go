@@ -262,3 +262,12 @@ func (r *recovery) inspection() (Inspection, error) {
 	}
 	return i, nil
 }
+
+// FirstCorruption returns the first finding as a *CorruptionError, or nil.
+func (i Inspection) FirstCorruption() error {
+	if len(i.Findings) == 0 {
+		return nil
+	}
+	f := i.Findings[0]
+	return &CorruptionError{File: f.File, Position: f.Position, Detail: f.Detail}
+}
