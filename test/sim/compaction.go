@@ -38,6 +38,6 @@ var compactionBugs = []replicaBug{
 		{"cfg.Log.FirstOffset()", "segments.FirstOffset()"},
 	}, 100},
 	{"compaction: a full follower deletes by the leader's clean point", raftgroupDir + "space_leader.go", []edit{
-		{"spaceNote{logStart: c.sm.LogStart(),", "spaceNote{logStart: c.obsoleteBefore(),"},
+		{"spaceNote{logStart: c.sm.LogStart(),", "spaceNote{logStart: max(c.sm.LogStart(), c.log.Prefix().Manifest().CleanPoint),"},
 	}, 300},
 }

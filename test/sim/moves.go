@@ -33,9 +33,9 @@ var moveBugs = []replicaBug{
 	{"moves: a learner is promoted before it has caught up", raftgroupDir + "membership_plan.go", []edit{
 		{"return p.fitness(id) >= current", "return true"},
 	}, 200},
-	{"moves: a replica gets a snapshot from after the log start", raftgroupDir + "catchup.go", []edit{
-		{"(now.Before(v.snapshotAfter) || c.withholdsSnapshot(now, v))", "now.Before(v.snapshotAfter)"},
-		{"(c.withholdsSnapshot(now, v) || r.logStart > c.sm.LogStart())", "false"},
+	{"moves: a replica gets a snapshot from after the log start", "internal/replication/catchup/sender.go", []edit{
+		{"(now.Before(v.snapshotAfter) || s.withholdsSnapshot(now, v))", "now.Before(v.snapshotAfter)"},
+		{"(s.withholdsSnapshot(now, v) || r.logStart > s.leader.LogStart())", "false"},
 	}, 1000},
 	{"moves: an only member commits before its flush", raftgroupDir + "fastpath_solo.go", []edit{
 		{"durable := int(c.commit - c.applied)", "c.commit = c.lastIndex\ndurable := int(c.commit - c.applied)"},

@@ -8,7 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 )
 
 // senderCountAge is how long a count of the nodes that send to throttled learners is reused.
@@ -40,14 +40,14 @@ type Throttle struct {
 func NewThrottle(cfg ThrottleConfig) *Throttle { return &Throttle{cfg: cfg} }
 
 // For returns the raftgroup.Config.Throttle of a partition.
-func (t *Throttle) For(id metadata.PartitionID) func(node uint32) raftgroup.Throttle {
-	return func(node uint32) raftgroup.Throttle { return t.rates(id, int32(node)) }
+func (t *Throttle) For(id metadata.PartitionID) func(node uint32) catchup.Throttle {
+	return func(node uint32) catchup.Throttle { return t.rates(id, int32(node)) }
 }
 
-func (t *Throttle) rates(id metadata.PartitionID, to int32) raftgroup.Throttle {
+func (t *Throttle) rates(id metadata.PartitionID, to int32) catchup.Throttle {
 	view := t.cfg.View()
 	own := t.cfg.Effective()
-	rates := raftgroup.Throttle{Rate: own.CatchUpRate}
+	rates := catchup.Throttle{Rate: own.CatchUpRate}
 	topic, ok := view.ByID(id.Topic)
 	if !ok {
 		return rates
@@ -65,7 +65,7 @@ func (t *Throttle) rates(id metadata.PartitionID, to int32) raftgroup.Throttle {
 	return rates
 }
 
-// divideRate divides one of Kafka's throttle rates. For raftgroup.Throttle, 0 means no limit.
+// divideRate divides one of Kafka's throttle rates. For catchup.Throttle, 0 means no limit.
 func divideRate(rate int64, senders int) int64 {
 	if rate == settings.Unthrottled {
 		return 0

@@ -9,7 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 	"github.com/oncemq/oncemq/internal/testutil/metatest"
 )
 
@@ -39,7 +39,7 @@ func TestLeadersShareTheRateOfAThrottledFollower(t *testing.T) {
 	}).For(id)
 
 	for node, share := range map[uint32]int64{2: 0, 3: 300} {
-		want := raftgroup.Throttle{Rate: static.CatchUpRate, FollowerRate: share}
+		want := catchup.Throttle{Rate: static.CatchUpRate, FollowerRate: share}
 		if got := ratesTo(node); got != want {
 			t.Errorf("rates to node %d = %+v, want %+v", node, got, want)
 		}

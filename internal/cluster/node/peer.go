@@ -19,15 +19,15 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/reclaim"
 	"github.com/oncemq/oncemq/internal/cluster/relay"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 )
 
 // cluster is a node's membership and connections.
 type cluster struct {
 	listener  *transport.Listener
 	transport *transport.Transport
-	catchUp   *raftgroup.CatchUpBudget // of the partitions; nil until the transport has started
-	started   time.Time                // by the monotonic clock; see slowStart
+	catchUp   *catchup.Budget // of the partitions; nil until the transport has started
+	started   time.Time       // by the monotonic clock; see slowStart
 	// peers are the other nodes as the identity has them; see Node.Peers for the current ones.
 	peers []transport.Peer
 }
@@ -61,7 +61,7 @@ func (n *Node) joinPeers(ctx context.Context) error {
 	n.cluster.transport = t
 	n.client = n.newClient(t)
 	n.initPeerParts()
-	n.cluster.catchUp = raftgroup.NewCatchUpBudget(t, n.cfg.Memory)
+	n.cluster.catchUp = catchup.NewBudget(t, n.cfg.Memory)
 	n.cluster.catchUp.SetStep(n.dir.Pacer.WriteStep)
 	n.cluster.listener.Start(t)
 

@@ -8,6 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/cleaning"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
@@ -55,7 +56,7 @@ type Stats struct {
 	// ReadsHung is set from a hung read until the node accepts leadership again.
 	ReadsHung bool
 	// CatchUp describes the reads for lagging followers of the partitions that this node leads.
-	CatchUp raftgroup.CatchUpStats
+	CatchUp catchup.Stats
 	// MetadataCurrent is the result of metaclient.Client.LeaseValid.
 	MetadataCurrent bool
 	// CorruptReplicas is the number of local replicas with corrupt or unreadable data.

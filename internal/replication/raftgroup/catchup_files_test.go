@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/cleaner"
@@ -56,7 +57,7 @@ func newPrefixMoveWith(t *testing.T, founders int, change func(*cluster)) *prefi
 			DeleteRetention: 2 * time.Second,
 			MaxLag:          100 * 365 * 24 * time.Hour,
 		}
-		c.throttle = func(uint32) raftgroup.Throttle { return raftgroup.Throttle{Rate: transferRate} }
+		c.throttle = func(uint32) catchup.Throttle { return catchup.Throttle{Rate: transferRate} }
 		c.Wrap = func(node int, fs vfs.FS) vfs.FS {
 			if node == 4 {
 				return errfs.Wrap(fs, &p.faults)
@@ -64,7 +65,7 @@ func newPrefixMoveWith(t *testing.T, founders int, change func(*cluster)) *prefi
 			return fs
 		}
 		c.Lose = func(k steptest.Packet) bool {
-			if raftgroup.IsFilePart(k.Message) {
+			if catchup.IsFilePart(k.Message) {
 				p.sent += int64(len(k.Message.GetEntries()[0].GetData()))
 			} else if k.Message.GetType() == pb.MsgSnap {
 				p.snapshots++

@@ -8,7 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 )
 
 // A leader reads what a follower lacks once, and outside its loop, however often the follower is
@@ -56,8 +56,8 @@ func TestLiveWindowFollowsMemoryPlan(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t, 220, func(c *cluster) {
-				c.newBudget = func() *raftgroup.CatchUpBudget {
-					return raftgroup.NewCatchUpBudget(nil, memlimit.Plan{Limit: test.limit})
+				c.newBudget = func() *catchup.Budget {
+					return catchup.NewBudget(nil, memlimit.Plan{Limit: test.limit})
 				}
 			})
 			l := c.leader()
@@ -79,8 +79,8 @@ func TestLiveWindowFollowsMemoryPlan(t *testing.T) {
 // has the budget of the memory limit.
 func newRebuild(t *testing.T, limit int64, count, size int) (k *mover, l, learner *clusterNode) {
 	k = newMover(t, 3, func(c *cluster) {
-		c.newBudget = func() *raftgroup.CatchUpBudget {
-			return raftgroup.NewCatchUpBudget(nil, memlimit.Plan{Limit: limit})
+		c.newBudget = func() *catchup.Budget {
+			return catchup.NewBudget(nil, memlimit.Plan{Limit: limit})
 		}
 	})
 	l, learner = k.leader(), k.node(4)
@@ -139,7 +139,7 @@ type sharedMoves struct {
 func (s *sharedMoves) add(t *testing.T, producers batch.ProducerID) *mover {
 	m := newMover(t, 1, smallSegments, func(c *cluster) {
 		c.budget = s.budget
-		c.throttle = func(uint32) raftgroup.Throttle { return raftgroup.Throttle{} }
+		c.throttle = func(uint32) catchup.Throttle { return catchup.Throttle{} }
 		if len(s.movers) > 0 {
 			c.Clock = s.movers[0].Clock
 		}
@@ -167,7 +167,7 @@ func (s *sharedMoves) reconcileFor(d time.Duration) {
 func TestFullLearnersDelayNoOtherMove(t *testing.T) {
 	for _, needSnapshots := range []bool{false, true} {
 		var s sharedMoves
-		s.budget = raftgroup.NewCatchUpBudget(nil, memlimit.Plan{})
+		s.budget = catchup.NewBudget(nil, memlimit.Plan{})
 
 		// With this many producers, a full learner refuses the snapshot, and the leader repeats it.
 		const producers = 200
@@ -206,7 +206,7 @@ func TestLearnerCatchesUpAtThrottleRate(t *testing.T) {
 	const rate, size, backlog = 200_000, 10_000, 100
 	for _, perTick := range []int{0, 6} { // three times the rate
 		m := newMover(t, 1, func(c *cluster) {
-			c.throttle = func(uint32) raftgroup.Throttle { return raftgroup.Throttle{Rate: rate} }
+			c.throttle = func(uint32) catchup.Throttle { return catchup.Throttle{Rate: rate} }
 		})
 		l := m.leader()
 		l.storeBatches(backlog, size)

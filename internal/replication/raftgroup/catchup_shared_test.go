@@ -5,14 +5,14 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
-	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
 // sharedBudget is several partitions that node 1 leads with one budget. Node 3 is behind in all of
 // them, and the leader's reads do not finish until the test lets them.
 type sharedBudget struct {
-	budget     *raftgroup.CatchUpBudget
+	budget     *catchup.Budget
 	partitions []*cluster
 	reads      [][]func() // unfinished, by partition
 	hung       []bool
@@ -20,7 +20,7 @@ type sharedBudget struct {
 
 func newSharedBudget(t *testing.T, partitions int) *sharedBudget {
 	fourRounds := memlimit.Plan{Limit: 512 << 20}
-	s := &sharedBudget{budget: raftgroup.NewCatchUpBudget(nil, fourRounds), reads: make([][]func(), partitions), hung: make([]bool, partitions)}
+	s := &sharedBudget{budget: catchup.NewBudget(nil, fourRounds), reads: make([][]func(), partitions), hung: make([]bool, partitions)}
 	for i := range partitions {
 		c := newCluster(t, 210, func(c *cluster) {
 			if c.budget = s.budget; i > 0 {
@@ -160,7 +160,7 @@ func TestPartitionThatCannotCommitWaitsForNoStep(t *testing.T) {
 func TestSteppedCatchUpOutrunsProducers(t *testing.T) {
 	const size, perRoundTrip = 1000, 20
 	c := newCluster(t, 211, func(c *cluster) {
-		c.budget = raftgroup.NewCatchUpBudget(nil, memlimit.Plan{})
+		c.budget = catchup.NewBudget(nil, memlimit.Plan{})
 		c.budget.SetStep(func() int64 { return size })
 	})
 	l := c.leader()

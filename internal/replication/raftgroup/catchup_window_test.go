@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
@@ -14,8 +14,8 @@ const (
 	windowRounds, roundBytes = 8, 4 << 10
 )
 
-func smallWindow() *raftgroup.CatchUpBudget {
-	return raftgroup.NewSmallCatchUpBudget(roundBytes, windowRounds)
+func smallWindow() *catchup.Budget {
+	return catchup.NewSmallBudget(roundBytes, windowRounds)
 }
 
 // roundTripsUntil counts the round trips until so returns true.
@@ -169,7 +169,7 @@ func TestFileTransferSendsWindowPerRoundTrip(t *testing.T) {
 		p, bytes := newLongTransfer(t)
 		count, seen := p.Lose, 0
 		p.Lose = func(k steptest.Packet) bool {
-			if count(k); !raftgroup.IsFilePart(k.Message) {
+			if count(k); !catchup.IsFilePart(k.Message) {
 				return false
 			}
 			seen++

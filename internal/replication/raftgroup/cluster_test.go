@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -27,11 +28,11 @@ type cluster struct {
 
 	// These take effect when a node starts.
 	settings partition.Settings
-	sleeps   bool                     // each node has a Scheduler, so an idle Raft group sleeps
-	budget   *raftgroup.CatchUpBudget // of node 1
+	sleeps   bool            // each node has a Scheduler, so an idle Raft group sleeps
+	budget   *catchup.Budget // of node 1
 	// newBudget, if not nil, gives each node a CatchUpBudget instead.
-	newBudget func() *raftgroup.CatchUpBudget
-	throttle  func(node uint32) raftgroup.Throttle
+	newBudget func() *catchup.Budget
+	throttle  func(node uint32) catchup.Throttle
 }
 
 // clusterNode is one node of a cluster.
@@ -43,7 +44,7 @@ type clusterNode struct {
 	p      *partition.Replica
 	loop   *partitionLoop
 	core   *raftgroup.Core
-	budget *raftgroup.CatchUpBudget
+	budget *catchup.Budget
 
 	full        bool // the disk is below its low-water mark
 	led         []raftgroup.Leadership

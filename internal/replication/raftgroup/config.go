@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
@@ -40,12 +41,12 @@ type Config struct {
 	// CatchUp is the node's budget for lagging followers. Its size is also the window of live
 	// appends. If it is nil, the replica has a small one of its own and never waits for other Raft
 	// groups.
-	CatchUp *CatchUpBudget
+	CatchUp *catchup.Budget
 	// Backlog is the node's budget for received appends. If it is nil, only Raft limits them.
 	Backlog *BacklogBudget
 	// Throttle returns the limits for a learner on a node. It must not block. If it is nil,
 	// learners catch up like voters.
-	Throttle func(node uint32) Throttle
+	Throttle func(node uint32) catchup.Throttle
 	// Go runs a read for a lagging follower on a new goroutine, so that a hung read delays nothing
 	// else. If it is nil, Host.Background is used.
 	Go func(read func())

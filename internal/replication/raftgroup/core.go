@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -49,17 +50,18 @@ type Core struct {
 	pendingSnapshots *pendingSnapshots
 
 	followers followers
-	catchUp   catchUp
-	holds     holds
 	election  election
 	health    health
 	space     space
 	reads     readRounds
 	incoming  *incomingSnapshot // the snapshot being installed, or nil
-	download  *download         // nil unless prefix files are being received
 	// timeoutNow is a MsgTimeoutNow that waits for the committed entries to be applied in this
 	// turn.
 	timeoutNow *pb.Message
+
+	catchUp  *catchup.Sender
+	download *catchup.Receiver
+	jobs     catchup.Jobs
 
 	solo   solo
 	stored storedState
@@ -91,7 +93,7 @@ const (
 	// is 10 to 20 ticks.
 	electionTicks   = 10
 	heartbeatTicks  = 2
-	maxMessageBytes = 1 << 20
+	maxMessageBytes = catchup.MaxMessageBytes
 	// maxInflight allows an append every 120 µs on a link with a round trip of 30 ms. Raft keeps 16
 	// bytes for each, per follower, however few are in flight.
 	maxInflight = 256
@@ -102,10 +104,11 @@ const (
 func NewCore(id raftid.Replica, cfg Config, m StateMachine) (*Core, error) {
 	log := cfg.Log
 	logger := cfg.Logger
-	window := defaultWindow
-	if cfg.CatchUp != nil {
-		window = cfg.CatchUp.window
+	budget := cfg.CatchUp
+	if budget == nil {
+		budget = catchup.NewDefaultBudget()
 	}
+	window := budget.Window()
 
 	snapshot := log.LoadedSnapshot()
 	defer log.ReleaseSnapshotBody()
@@ -140,6 +143,7 @@ func NewCore(id raftid.Replica, cfg Config, m StateMachine) (*Core, error) {
 	}
 
 	c := storage.core
+	c.newCatchUp(cfg, budget)
 	c.doubt.recorded = log.Doubt()
 	c.doubt.Doubt = c.doubt.recorded
 
@@ -223,7 +227,7 @@ func (c *Core) Propose(entries []*pb.Entry) (raftid.Index, error) {
 	}
 
 	for _, e := range entries {
-		c.catchUp.proposedBytes += int64(len(e.GetData()))
+		c.catchUp.Proposed(len(e.GetData()))
 	}
 
 	// Raft does not return the indexes, but a leader appends each proposal to the end of its log.
@@ -270,7 +274,7 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 			c.goSolo()
 			c.endProbes()
 			c.updateMatch()
-			return store, c.advanceCatchUp(now)
+			return store, c.catchUp.Advance(now)
 		}
 
 		// A new term or role must be known before any entry of the same Ready is applied.
@@ -335,10 +339,11 @@ func (c *Core) actWhenIdle(now time.Time) (acted bool, err error) {
 		return true, c.storage.guard(func() error { return c.node.Step(m) })
 	}
 
-	if c.download != nil {
-		if acted, err := c.advanceDownload(now); acted {
-			return true, err
-		}
+	if m, acted := c.download.Advance(now); m != nil {
+		c.includeSelf(m)
+		return true, c.storage.guard(func() error { return c.node.Step(m) })
+	} else if acted {
+		return true, nil
 	}
 
 	return c.finishJoint(now)

@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/goleak"
 
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -54,7 +55,7 @@ func newLogAndState(t *testing.T) (*raftlog.Log, *statefile.File) {
 // accounting of uncommitted bytes; followers must not assign offsets; and the loop must not wait
 // for writes.
 func TestRaftConfigKeepsRequiredOptions(t *testing.T) {
-	cfg := raftConfig(1, &storage{Log: newLog(t)}, slog.New(slog.DiscardHandler), defaultWindow)
+	cfg := raftConfig(1, &storage{Log: newLog(t)}, slog.New(slog.DiscardHandler), catchup.DefaultWindow)
 	if cfg.MaxUncommittedEntriesSize != 0 || !cfg.DisableProposalForwarding || !cfg.AsyncStorageWrites || !cfg.PreVote || !cfg.CheckQuorum {
 		t.Fatalf("%+v", cfg)
 	}
@@ -76,7 +77,7 @@ func (h *recordingHost) ReportCorruption(err error) { h.reported = append(h.repo
 // Later failures are consequences of the first, so the first stays the cause.
 func TestFirstOfflineCauseIsKept(t *testing.T) {
 	host := &recordingHost{}
-	l := &Loop[int]{core: &Core{sm: failOnly{}}, logger: slog.New(slog.DiscardHandler), host: host}
+	l := &Loop[int]{core: &Core{catchUp: new(catchup.Sender), sm: failOnly{}}, logger: slog.New(slog.DiscardHandler), host: host}
 	first := errors.New("first")
 	l.check(nil)
 	l.check(first)

@@ -29,7 +29,8 @@
 //   - election: a leader whose process has exited is replaced without waiting for a timeout, and a
 //     voter that may have lost entries votes by stricter rules.
 //   - health: a leader that still sends heartbeats but cannot commit gives way.
-//   - catchup: followers that are far behind are served outside the loop, within a shared budget.
+//   - catchup: followers that are far behind are served outside the loop, within a shared budget,
+//     by package catchup.
 //   - backlog: a node whose disk falls behind drops appends instead of holding them in memory.
 //   - space: a follower with a full disk stops taking batches, but still learns what it may delete.
 //   - membership: replicas move between nodes in steps that keep the Raft group available.
@@ -54,8 +55,7 @@
 //  8. A leader resigns only while it makes no commit progress and a majority without it could.
 //  9. A replica under any of the Conditions leaves leadership to a replica that accepts it.
 //  10. ReadIndex succeeds only after a majority has confirmed this leader since the call.
-//  11. Catch-up sends only what Raft could have sent: stored entries of the leader's log, or its
-//     oldest snapshot, in the term in which it read them.
+//  11. Catch-up sends only what Raft could have sent (package catchup).
 //  12. A follower with a full disk writes a new batch only if its leader cannot commit otherwise,
 //     and never takes back an acknowledgment.
 //  13. A leader that cannot read a committed entry for a follower stays online, as Corrupt.
@@ -64,6 +64,4 @@
 //  15. A snapshot holds the membership at its index, even if that omits the replica that stores it.
 //  16. A leader changes the membership only in the term in which its target was confirmed, and
 //     reports one only after it has committed a further entry.
-//  17. Raft sees a snapshot with a compacted prefix or key runs only after all its files are
-//     verified and durable here.
 package raftgroup

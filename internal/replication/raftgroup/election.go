@@ -274,7 +274,8 @@ func (c *Core) deferCampaignAfterVote(candidate uint64) {
 // removeFromISR removes a voter from the ISR until it responds and catches up.
 func (c *Core) removeFromISR(voter uint64) {
 	v := c.followers.peer(voter)
-	v.caughtUpAt, v.down, v.sent = noTime, true, sentAppend{}
+	v.caughtUpAt, v.Down = noTime, true
+	v.ForgetSent()
 }
 
 // maybeCampaign starts a scheduled campaign and schedules the next, until there is a leader.
@@ -403,6 +404,7 @@ func (c *Core) becomeLeader(ready raft.Ready) {
 			c.termStart = raftid.Index(e.GetIndex())
 			c.reads = readRounds{counter: c.reads.counter}
 			c.followers.reset()
+			c.catchUp.BeginTerm()
 			c.followers.electedAt = c.now
 			c.resignation.setVoters(c.id, c.voters)
 			return

@@ -14,17 +14,10 @@ import (
 // The cluster tests run a partition, which imports this package, so they are external tests. They
 // must not call these methods concurrently with a turn.
 
-const (
-	CampaignStagger = campaignStagger
-	MinLinkRate     = minLinkRate
-	ResendDelay     = resendDelay
-)
+const CampaignStagger = campaignStagger
 
-// These compile only if package replicatest has the same limits.
-var (
-	_ [0]bool = [catchUpTimeout - replicatest.CatchUpTimeout]bool{}
-	_ [0]bool = [maxMessageBytes - replicatest.MaxMessageBytes]bool{}
-)
+// This compiles only if package replicatest has the same limit.
+var _ [0]bool = [maxMessageBytes - replicatest.MaxMessageBytes]bool{}
 
 func (l *Loop[S]) Core() *Core { return l.core }
 

@@ -112,7 +112,7 @@ func (c *Core) isLateCommit(m *pb.Message) (late bool) {
 
 	if len(m.GetEntries()) == 0 && !v.commits.probing {
 		c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
-			late = late || id == v.id && c.takesLateCommits(v, p)
+			late = late || id == v.ID && c.takesLateCommits(v, p)
 		})
 	}
 
@@ -129,9 +129,9 @@ func (c *Core) isLateCommit(m *pb.Message) (late bool) {
 // takesLateCommits reports whether a follower is unread, and has been sent the whole log and the
 // commits that must not be late.
 func (c *Core) takesLateCommits(v *peerProgress, p tracker.Progress) bool {
-	f := c.resignation.follower(v.id)
+	f := c.resignation.follower(v.ID)
 	unread := f != nil && f.report&reportUnread != 0
-	live := !v.behind && !v.down && !v.inRound()
+	live := !v.Behind() && !v.Down && !v.InRound()
 	sentAll := p.State == tracker.StateReplicate && raftid.Index(p.Next) == c.lastIndex+1
 	return unread && live && sentAll && v.commits.sent >= max(c.termStart, c.late.urgent)
 }

@@ -40,7 +40,6 @@ func newSoloRig(t *testing.T, withRaft bool) *soloRig {
 	var err error
 	r.core, err = NewCore(soloSelf, Config{Log: log, Logger: slog.New(slog.DiscardHandler)}, r)
 	r.check(err)
-	r.core.catchUp = (&Loop[int]{core: r.core}).newCatchUp(nil, func(func()) {})
 	r.core.open(time.Time{}, false)
 	if r.advance(); withRaft {
 		r.core.becomeReplicated()

@@ -11,16 +11,13 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
 	// defaultMaxLag is the default of replica.lag.time.max.ms.
 	defaultMaxLag = 30 * time.Second
-	// An append is not resent until a link of minLinkRate bytes per second could have carried it,
-	// plus resendDelay.
-	minLinkRate = 1 << 20
-	resendDelay = 100 * time.Millisecond
 	// MaxIndex is an index that no log reaches.
 	MaxIndex = raftid.Index(math.MaxUint64)
 )
@@ -46,48 +43,28 @@ type followers struct {
 	peers           []peerProgress // all members including this one, ascending
 	lastIndexAtTick raftid.Index   // end of this log at the last tick
 	match           []raftid.Index
-	terms           storedTerms
 	electedAt       time.Time
 }
 
 // peerProgress is a leader's view of one member. A zero time means never.
 type peerProgress struct {
-	id uint64
+	catchup.Follower
 	role
-	stream
 	// caughtUpAt is when the voter last had everything that the log held one tick earlier.
 	caughtUpAt time.Time
 	// seenAt is when Raft last considered the voter recently active.
-	seenAt time.Time
-	match  raftid.Index
-	// down is set from the exit of the voter's process until its next message.
-	down bool
-	// sent is the last append with entries, unless it was reported as dropped.
-	sent sentAppend
-	// cutOffAt is where the log started when it was last cut although the voter needed it.
-	cutOffAt raftid.Index
-	commits  sentCommits
+	seenAt  time.Time
+	match   raftid.Index
+	commits sentCommits
 }
 
 // role is a member's place in the configuration.
 type role struct {
-	learner bool
 	// staying is set for a voter that is not just outgoing. Only those count for
 	// min.insync.replicas, and are offered the leadership.
 	staying bool
 	// replaced is set for an outgoing voter whose node has a staying one, and so runs it no more.
 	replaced bool
-}
-
-// sentAppend identifies a sent append by its term and preceding index. It may be in flight until
-// until.
-type sentAppend struct {
-	term, index uint64
-	until       time.Time
-}
-
-func (s sentAppend) covers(now time.Time, m *pb.Message) bool {
-	return s.term == m.GetTerm() && s.index == m.GetIndex() && now.Before(s.until)
 }
 
 // configure sets the ISR requirements. updateMatch must then recompute minISRIndex.
@@ -114,18 +91,19 @@ func (c *Core) updatePeers() {
 		if old := f.peer(uint64(id)); old != nil {
 			*v = *old
 		} else {
-			v.id = uint64(id)
-			c.fallBehind(v)
+			v.ID = uint64(id)
+			c.catchUp.FallBehind(&v.Follower)
 		}
 
-		v.role = role{learner: !m.Votes(id), staying: slices.Contains(m.Voters, id)}
+		v.Learner = !m.Votes(id)
+		v.role = role{staying: slices.Contains(m.Voters, id)}
 		sharesNode := func(other raftid.Replica) bool { return sameNode(id, other) }
 		v.replaced = !v.staying && slices.ContainsFunc(m.Voters, sharesNode)
 	}
 
 	for i := range f.peers {
-		if v := &f.peers[i]; !m.Contains(raftid.Replica(v.id)) {
-			c.endStream(v)
+		if v := &f.peers[i]; !m.Contains(raftid.Replica(v.ID)) {
+			c.catchUp.End(c.now, &v.Follower)
 		}
 	}
 
@@ -139,12 +117,12 @@ func (c *Core) updatePeers() {
 func (f *followers) reset() {
 	f.flushed = 0
 	f.lastIndexAtTick = 0
-	f.terms = storedTerms{}
 	f.isr = nil
 	f.configure(f.minInSync, f.maxLag)
 
 	for i := range f.peers {
-		f.peers[i] = peerProgress{id: f.peers[i].id, role: f.peers[i].role}
+		v := &f.peers[i]
+		*v = peerProgress{Follower: catchup.Follower{ID: v.ID, Learner: v.Learner}, role: v.role}
 	}
 }
 
@@ -157,7 +135,7 @@ func (f *followers) majoritySuffices() bool {
 
 // peer returns a member's progress, or nil if id is not a member.
 func (f *followers) peer(id uint64) *peerProgress {
-	at := slices.IndexFunc(f.peers, func(v peerProgress) bool { return v.id == id })
+	at := slices.IndexFunc(f.peers, func(v peerProgress) bool { return v.ID == id })
 	if at < 0 {
 		return nil
 	}
@@ -172,23 +150,23 @@ func (c *Core) recordMessage(now time.Time, m *pb.Message) {
 	}
 
 	// A member that returns after a silence may lack many entries, which catch-up has to read.
-	if !v.responsive(now) && (v.down || now.Sub(c.followers.electedAt) > maxSilence) {
-		c.fallBehind(v)
+	if !v.Responsive(now) && (v.Down || now.Sub(c.followers.electedAt) > catchup.MaxSilence) {
+		c.catchUp.FallBehind(&v.Follower)
 	}
 
 	// An append that was sent while the member was down is not in flight, since its node may have
 	// been up before the replica.
-	if v.down {
-		v.down = false
-		v.sent = sentAppend{}
+	if v.Down {
+		v.Down = false
+		v.ForgetSent()
 	}
-	v.heardAt = now
+	v.HeardAt = now
 
 	if m.GetType() != pb.MsgAppResp {
 		return
 	}
 	if c.termStart > 0 && m.GetTerm() == uint64(c.term) {
-		c.recordAppendResponse(now, v, m)
+		c.catchUp.RecordAppendResponse(now, &v.Follower, m)
 	}
 
 	// After a rejection in StateReplicate, Raft's next append must not pass for a duplicate.
@@ -196,8 +174,8 @@ func (c *Core) recordMessage(now time.Time, m *pb.Message) {
 		return
 	}
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
-		if id == v.id && p.State == tracker.StateReplicate {
-			v.sent = sentAppend{}
+		if id == v.ID && p.State == tracker.StateReplicate {
+			v.ForgetSent()
 		}
 	})
 }
@@ -205,9 +183,7 @@ func (c *Core) recordMessage(now time.Time, m *pb.Message) {
 // unreachable records that messages to a voter were dropped.
 func (c *Core) unreachable(voter uint64) {
 	if v := c.followers.peer(voter); v != nil {
-		v.sent = sentAppend{}
-		v.losses = 0
-		c.fallBehind(v)
+		c.catchUp.Unreachable(&v.Follower)
 	}
 	c.node.ReportUnreachable(voter)
 }
@@ -220,13 +196,13 @@ func (c *Core) mayReadOnLoop(from raftid.Index) (allowed bool) {
 		// Raft does not say for whom it reads, so this looks at each follower whose next entry is
 		// from.
 		v := c.followers.peer(id)
-		if v == nil || id == uint64(c.id) || raftid.Index(p.Next) != from || v.behind || v.down {
+		if v == nil || id == uint64(c.id) || raftid.Index(p.Next) != from || v.Behind() || v.Down {
 			return
 		}
 
-		lag := min(c.now.Sub(v.caughtUpAt), c.now.Sub(v.liveAt), c.now.Sub(c.followers.electedAt))
+		lag := min(c.now.Sub(v.caughtUpAt), c.now.Sub(v.LiveAt()), c.now.Sub(c.followers.electedAt))
 		if from < c.termStart || lag > c.followers.maxLag {
-			c.fallBehind(v)
+			c.catchUp.FallBehind(&v.Follower)
 			return
 		}
 		allowed = allowed || p.State == tracker.StateReplicate
@@ -235,40 +211,13 @@ func (c *Core) mayReadOnLoop(from raftid.Index) (allowed bool) {
 }
 
 // isDuplicateAppend reports whether m repeats an append that is still in flight and must be
-// dropped. Otherwise it records m as in flight for a limited time, so that a silently lost append
-// is resent.
+// dropped.
 func (c *Core) isDuplicateAppend(now time.Time, m *pb.Message) bool {
 	if m.GetType() != pb.MsgApp {
 		return false
 	}
 	v := c.followers.peer(m.GetTo())
-	if v == nil {
-		return false
-	}
-
-	// A follower that is behind would get an empty append for every proposal.
-	if len(m.GetEntries()) == 0 {
-		if v.behind && v.probe.covers(now, m) {
-			return true
-		}
-		v.probe = sentAppend{term: m.GetTerm(), index: m.GetIndex(), until: now.Add(resendDelay)}
-		return false
-	}
-
-	// While Raft probes a follower, it resends the same entries after every heartbeat response, and
-	// every ReadIndex round triggers a heartbeat.
-	if v.sent.covers(now, m) {
-		return true
-	}
-
-	v.recordSent(m)
-	bytes := 0
-	for _, e := range m.GetEntries() {
-		bytes += len(e.GetData())
-	}
-	transit := time.Duration(bytes) * time.Second / minLinkRate
-	v.sent = sentAppend{term: m.GetTerm(), index: m.GetIndex(), until: now.Add(resendDelay + transit)}
-	return false
+	return v != nil && v.IsDuplicateAppend(now, m)
 }
 
 // updateMatch reads from Raft how far each voter has fsynced its log.
@@ -314,7 +263,7 @@ func (c *Core) UpdateISR(now time.Time) {
 			return
 		}
 
-		active := p.RecentActive && !v.down
+		active := p.RecentActive && !v.Down
 		if active {
 			v.seenAt = now
 		}
@@ -334,8 +283,8 @@ func (c *Core) UpdateISR(now time.Time) {
 	var inSync []raftid.Replica
 	for _, v := range f.peers {
 		keepsUp := !v.caughtUpAt.IsZero() && now.Sub(v.caughtUpAt) <= f.maxLag
-		if !v.learner && !v.replaced && keepsUp && c.fullPeer(v.id) == nil {
-			inSync = append(inSync, raftid.Replica(v.id))
+		if !v.Learner && !v.replaced && keepsUp && c.fullPeer(v.ID) == nil {
+			inSync = append(inSync, raftid.Replica(v.ID))
 		}
 	}
 	if !slices.Equal(inSync, f.isr) {
@@ -343,28 +292,10 @@ func (c *Core) UpdateISR(now time.Time) {
 	}
 }
 
-// eachFollowerNeed calls visit with each follower that can use a log that starts at retained, and
-// with the first entry that it may need. It skips followers that wait for a snapshot, and
-// those with a full disk, which need space more than obsolete entries.
-func (c *Core) eachFollowerNeed(retained raftid.Index, visit func(v *peerProgress, next raftid.Index)) {
-	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
-		v := c.followers.peer(id)
-		if v == nil || id == uint64(c.id) || c.fullPeer(id) != nil {
-			return
-		}
-
-		// Catch-up may have sent more than Raft knows.
-		catchingUp := v.inRound() || v.fileTransfer != nil
-		if raftid.Index(p.Next) >= retained || catchingUp && v.last+1 >= retained {
-			visit(v, max(raftid.Index(p.Match)+1, retained))
-		}
-	})
-}
-
 // membersOn returns the members on a node. There are several while one replaces another.
 func (c *Core) membersOn(node uint32) (ids []uint64) {
 	for i := range c.followers.peers {
-		if id := c.followers.peers[i].id; nodeOf(id) == node {
+		if id := c.followers.peers[i].ID; nodeOf(id) == node {
 			ids = append(ids, id)
 		}
 	}
@@ -395,7 +326,7 @@ func (c *Core) CurrentISR() (set uint64) {
 	own := c.followers.peer(uint64(c.id))
 	for i, id := range c.followers.isr {
 		v := c.followers.peer(uint64(id))
-		if own != nil && v != nil && !v.down && own.caughtUpAt.Sub(v.caughtUpAt) <= currentLagMax {
+		if own != nil && v != nil && !v.Down && own.caughtUpAt.Sub(v.caughtUpAt) <= currentLagMax {
 			set |= 1 << i
 		}
 	}
@@ -434,12 +365,12 @@ func (c *Core) progress(now time.Time) (all []ReplicaProgress, _ error) {
 	segments := c.log.Segments().Segments()
 	for _, v := range c.followers.peers {
 		p := ReplicaProgress{
-			ID:           raftid.Replica(v.id),
-			Leader:       v.id == uint64(c.id),
-			Learner:      v.learner,
+			ID:           raftid.Replica(v.ID),
+			Leader:       v.ID == uint64(c.id),
+			Learner:      v.Learner,
 			Match:        v.match,
-			BytesBehind:  bytesAfter(segments, v.match) + c.prefixBytesBehind(&v),
-			LastContact:  v.heardAt,
+			BytesBehind:  bytesAfter(segments, v.match) + c.catchUp.PrefixBytesBehind(&v.Follower, v.match),
+			LastContact:  v.HeardAt,
 			LastCaughtUp: v.caughtUpAt,
 		}
 		if p.Leader {

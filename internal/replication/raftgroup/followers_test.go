@@ -10,8 +10,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
@@ -115,10 +115,10 @@ func TestAppendInFlightIsNotResent(t *testing.T) {
 		}
 	}
 	reads(2 * time.Second)
-	if once := 3 * size * time.Second / raftgroup.MinLinkRate; appends < 2 || appends > 1+int(2*time.Second/once) {
+	if once := 3 * size * time.Second / catchup.MinLinkRate; appends < 2 || appends > 1+int(2*time.Second/once) {
 		t.Errorf("%d appends in 2 s, want one per %v", appends, once)
 	}
-	reads(raftgroup.ResendDelay)
+	reads(catchup.ResendDelay)
 	appends = 0
 	l.p.ReportUnreachable(uint32(back.ID))
 	reads(20 * time.Millisecond)

@@ -208,13 +208,13 @@ func (c *Core) sendTimeoutNow(skip uint64) {
 	var best *peerProgress
 	for i := range c.followers.peers {
 		v := &c.followers.peers[i]
-		if v.id != uint64(c.id) && v.id != skip && v.staying && !v.down && (best == nil || v.match > best.match) {
+		if v.ID != uint64(c.id) && v.ID != skip && v.staying && !v.Down && (best == nil || v.match > best.match) {
 			best = v
 		}
 	}
 	if best != nil {
 		c.out = append(c.out, &pb.Message{
-			Type: pb.MsgTimeoutNow.Enum(), From: new(uint64(c.id)), To: new(best.id), Term: new(uint64(c.term)),
+			Type: pb.MsgTimeoutNow.Enum(), From: new(uint64(c.id)), To: new(best.ID), Term: new(uint64(c.term)),
 			Commit: c.health.reportWith(reportUrgent),
 		})
 	}
@@ -225,13 +225,13 @@ func (c *Core) transferCandidates(now time.Time) (candidates []uint64) {
 	fresh := func(at time.Time) bool { return !at.IsZero() && now.Sub(at) <= maxProgressAge }
 	var caughtUp []peerProgress
 	for _, v := range c.followers.peers {
-		if v.id != uint64(c.id) && v.staying && !v.down && fresh(v.seenAt) && fresh(v.caughtUpAt) {
+		if v.ID != uint64(c.id) && v.staying && !v.Down && fresh(v.seenAt) && fresh(v.caughtUpAt) {
 			caughtUp = append(caughtUp, v)
 		}
 	}
 	slices.SortStableFunc(caughtUp, func(a, b peerProgress) int { return cmp.Compare(b.match, a.match) })
 	for _, v := range caughtUp {
-		candidates = append(candidates, v.id)
+		candidates = append(candidates, v.ID)
 	}
 	return candidates
 }
@@ -276,7 +276,7 @@ func (r report) delay() raftlog.Ticks {
 func (c *Core) updateReport(conditions Conditions) {
 	h := &c.health
 	r := reportPresent | min(report(h.disk.Expected), reportDelayMask)
-	writes := h.disk.Waited >= busyTicks || c.download != nil && c.download.busy
+	writes := h.disk.Waited >= busyTicks || c.download.Writing()
 	if c.termStart == 0 && !writes && (h.link == nil || !h.link.Receiving(nodeOf(uint64(c.leader)))) {
 		r |= reportIdle
 	}

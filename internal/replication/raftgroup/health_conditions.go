@@ -89,7 +89,7 @@ func (c *Core) AddConditions(source func() Conditions) {
 
 // conditions returns the conditions that hold now.
 func (c *Core) conditions() Conditions {
-	set := Diverged.If(c.health.diverged) | Corrupt.If(c.log.Corrupt() || c.catchUp.withheld)
+	set := Diverged.If(c.health.diverged) | Corrupt.If(c.log.Corrupt() || c.catchUp.Withholds())
 	for _, source := range c.conditionSources {
 		set |= source()
 	}
@@ -103,7 +103,7 @@ func (c *Core) conditions() Conditions {
 func (c *Core) hasMajorityWithoutLeader() bool {
 	up := 0
 	for _, v := range c.followers.peers {
-		if v.id != uint64(c.id) && v.staying && !v.down && !v.heardAt.IsZero() {
+		if v.ID != uint64(c.id) && v.staying && !v.Down && !v.HeardAt.IsZero() {
 			up++
 		}
 	}

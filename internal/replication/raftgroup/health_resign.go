@@ -107,7 +107,7 @@ func (r *resignation) follower(id uint64) *followerHealth {
 // tick updates the evidence from the follower's progress.
 func (f *followerHealth) tick(progress *peerProgress, lastIndex raftid.Index, awaitsReads bool) {
 	f.reportValidFor--
-	if f.reportValidFor < 0 || progress.down {
+	if f.reportValidFor < 0 || progress.Down {
 		f.reportValidFor = 0
 	}
 	switch {
@@ -160,7 +160,7 @@ func (c *Core) checkProgress(now time.Time) (resigned bool, err error) {
 	r := &c.resignation
 	for i := range r.followers {
 		v := c.followers.peer(r.followers[i].id)
-		r.followers[i].tick(v, c.lastIndex, c.awaitsReads(v))
+		r.followers[i].tick(v, c.lastIndex, c.catchUp.AwaitsReads(&v.Follower))
 	}
 	if !r.started.IsZero() {
 		if !r.silent && now.Sub(r.started) >= maxProgressAge {

@@ -103,9 +103,7 @@ func NewLoop[S any](cfg Config, c *Core, h Handler[S]) *Loop[S] {
 	c.health.link, _ = cfg.Peers.(LinkMonitor)
 
 	l.snapshots = newSnapshotWriter(cfg, c.pendingSnapshots, l.box.post, l.writer.Roll)
-	c.catchUp = l.newCatchUp(cfg.CatchUp, cfg.Go)
-	c.holds.diskLow = cfg.DiskLow
-	c.catchUp.throttle = cfg.Throttle
+	c.jobs = l.catchUpJobs(cfg.Go)
 
 	// Other goroutines may ask for the leadership and the membership before the first turn.
 	l.published = c.leadership()
@@ -227,7 +225,7 @@ func (l *Loop[S]) work(in *mail[S]) {
 
 	l.box.backlog.beginTurn(in.backlogBytes, in.responses)
 	l.turn(in)
-	l.box.backlog.endTurn(l.core.offline != nil, l.core.download.queuedBytes())
+	l.box.backlog.endTurn(l.core.offline != nil, l.core.download.QueuedBytes())
 
 	// All writes of this turn are submitted, so the next WAL frame need not wait for this loop.
 	l.writer.EndExpect()
@@ -411,17 +409,17 @@ func (l *Loop[S]) startDeferred() {
 		return
 	}
 
-	if sends := l.core.catchUp.active && l.core.hasFileTransfers(); sends != l.sendsFiles.Load() {
+	if sends := l.core.catchUp.Active() && l.core.hasFileTransfers(); sends != l.sendsFiles.Load() {
 		l.sendsFiles.Store(sends)
 	}
 
 	// A leader keeps obsolete segments for a while if a follower still needs them.
 	needed := MaxIndex
-	if l.core.holdCheckDue(l.core.now) {
+	if l.core.catchUp.HoldCheckDue(l.core.now) {
 		l.snapshots.sweep = true
 	}
 	if l.snapshots.sweep {
-		needed = l.core.firstNeededIndex(l.core.now)
+		needed = l.core.catchUp.FirstNeededIndex(l.core.now)
 	}
 	l.snapshots.startNext(l.core.sm.LogStart(), needed)
 
@@ -477,10 +475,7 @@ func (l *Loop[S]) send() {
 	l.core.out = nil
 
 	// Catch-up traffic is sent separately, so that live appends can overtake it.
-	if k := &l.core.catchUp; len(k.out) > 0 {
-		k.budget.bulk.SendBulk(l.core.group(), k.out)
-		k.out = nil
-	}
+	l.core.catchUp.SendBulk()
 }
 
 // check takes the replica offline if err is not nil, and reports err as corruption unless it is

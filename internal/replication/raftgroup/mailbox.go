@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/raftid"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 )
 
 // MaxHeldBytes limits the bytes that a replica has accepted and not yet released. At the limit
@@ -72,7 +73,7 @@ func (m *mail[S]) empty() bool {
 }
 
 func newMailbox[S any]() *mailbox[S] {
-	m := &mailbox[S]{expect: func() {}, maxReceivedBytes: 2 * defaultWindow}
+	m := &mailbox[S]{expect: func() {}, maxReceivedBytes: 2 * catchup.DefaultWindow}
 	m.filled.L = &m.mu
 	return m
 }

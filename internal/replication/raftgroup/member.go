@@ -116,7 +116,7 @@ func (l *Loop[S]) ReportUnreachable(node uint32) {
 // ReportSnapshot implements Member. It does nothing on a nil Loop.
 func (l *Loop[S]) ReportSnapshot(to raftid.Replica, ok bool) {
 	l.postIfOnline(func(now time.Time) error {
-		l.core.snapshotSent(now, uint64(to), ok)
+		l.core.catchUp.SnapshotSent(now, uint64(to), ok)
 		return nil
 	})
 }

@@ -149,9 +149,9 @@ func (c *Core) fitness(now time.Time, id uint64) fitness {
 	switch {
 	case id == uint64(c.id):
 		return leading
-	case !v.responsive(now):
+	case !v.Responsive(now):
 		return silent
-	case c.fullPeer(id) == nil && (v.match >= c.applied || !v.behind && now.Sub(v.caughtUpAt) <= currentWithin):
+	case c.fullPeer(id) == nil && (v.match >= c.applied || !v.Behind() && now.Sub(v.caughtUpAt) <= currentWithin):
 		return current
 	default:
 		return lagging

@@ -176,8 +176,8 @@ func (l *Loop[S]) screenMessage(now time.Time, m *pb.Message) bool {
 // have been.
 func (c *Core) countSleepersAsLive(now time.Time, sleepers []uint64) {
 	for _, id := range sleepers {
-		if v := c.followers.peer(id); v != nil && !v.down {
-			v.heardAt, v.seenAt, v.caughtUpAt = now, now, now
+		if v := c.followers.peer(id); v != nil && !v.Down {
+			v.HeardAt, v.seenAt, v.caughtUpAt = now, now, now
 		}
 	}
 }
@@ -241,7 +241,7 @@ func (c *Core) sendHeartbeats() {
 	for i := range c.followers.peers {
 		v := &c.followers.peers[i]
 		m := &pb.Message{
-			Type: pb.MsgHeartbeat.Enum(), From: new(uint64(c.id)), To: new(v.id), Term: new(uint64(c.term)),
+			Type: pb.MsgHeartbeat.Enum(), From: new(uint64(c.id)), To: new(v.ID), Term: new(uint64(c.term)),
 			Commit: new(uint64(min(v.match, c.applied))),
 		}
 		if !c.shouldDrop(m) {
@@ -337,13 +337,13 @@ func (l *Loop[S]) offerSleep(now time.Time) bool {
 	on, sleepers := sleepBasis{voters: c.voters, self: uint64(c.id)}, 0
 	for i := range c.followers.peers {
 		switch v := &c.followers.peers[i]; {
-		case v.down && s.scheduler.peerState(nodeOf(v.id)).returnedIn > s.offeredIn:
+		case v.Down && s.scheduler.peerState(nodeOf(v.ID)).returnedIn > s.offeredIn:
 			return false // it has had no heartbeat since its node returned
-		case v.down:
+		case v.Down:
 			on.missing = true
-		case v.id != on.self && !slices.Contains(s.accepted, v.id):
+		case v.ID != on.self && !slices.Contains(s.accepted, v.ID):
 			return false
-		case slices.Contains(c.voters, v.id):
+		case slices.Contains(c.voters, v.ID):
 			sleepers++
 		}
 	}
@@ -359,7 +359,7 @@ func (c *Core) leaderIdle(now time.Time) bool {
 	unfit := c.conditions() &^ (Probation | Diverged)
 	declined := h.transfers >= uint(len(c.voters)) && now.Before(h.nextTransfer) && unfit&^h.offeredUnder == 0
 	return c.Ready() && c.applied == c.lastIndex && c.membershipIdle() && (unfit == 0 || declined) &&
-		len(c.holds.list) == 0 && len(c.space.peers) == 0 && !c.hasFileTransfers() &&
+		!c.catchUp.HoldsSegments() && len(c.space.peers) == 0 && !c.hasFileTransfers() &&
 		c.resignation.started.IsZero() && !c.transferring(now) && c.node.BasicStatus().LeadTransferee == raft.None
 }
 
@@ -380,11 +380,11 @@ func (c *Core) followersIdle(now time.Time, nodes *Scheduler) bool {
 		if p.IsLearner {
 			absentAfter = absentLearnerTime
 		}
-		if !inSync && !v.down && !v.responsive(now) && (!node.live || min(now.Sub(v.heardAt), now.Sub(f.electedAt)) > absentAfter) {
+		if !inSync && !v.Down && !v.Responsive(now) && (!node.live || min(now.Sub(v.HeardAt), now.Sub(f.electedAt)) > absentAfter) {
 			c.removeFromISR(id)
 		}
-		if !v.down {
-			complete := p.State == tracker.StateReplicate && raftid.Index(p.Match) == c.lastIndex && !v.behind
+		if !v.Down {
+			complete := p.State == tracker.StateReplicate && raftid.Index(p.Match) == c.lastIndex && !v.Behind()
 			idle = idle && node.live && complete && (inSync || p.IsLearner)
 		}
 	})
@@ -396,7 +396,7 @@ func (c *Core) followersIdle(now time.Time, nodes *Scheduler) bool {
 func (l *Loop[S]) acceptSleep() bool {
 	c, s := l.core, &l.sleep
 	idle := func() bool {
-		return c.leader != 0 && c.applied == c.lastIndex && c.incoming == nil && c.download == nil && c.election.campaignAt.IsZero() &&
+		return c.leader != 0 && c.applied == c.lastIndex && c.incoming == nil && !c.download.Active() && c.election.campaignAt.IsZero() &&
 			!c.space.follower.reported && !c.diskFull()
 	}
 	if !slices.ContainsFunc(c.out, func(m *pb.Message) bool { return !confirmsRead(m) }) {

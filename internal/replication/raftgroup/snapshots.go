@@ -180,14 +180,14 @@ func (k *snapshotWriter) startNext(start batch.Offset, needed raftid.Index) {
 		return
 	}
 
-	first, ok := dropBoundary(k.log, max(start, m.CleanPoint), needed)
+	first, ok := k.log.DropBoundary(max(start, m.CleanPoint), needed)
 	if !ok {
 		first = k.undeletedBefore
 	}
 
 	// A follower with a full disk may delete up to its leader's log start offset.
 	if k.leaderStart > start {
-		if further, ok := dropBoundary(k.log, k.leaderStart, needed); ok && further > first {
+		if further, ok := k.log.DropBoundary(k.leaderStart, needed); ok && further > first {
 			k.drop(further, k.log.Reclaim, false)
 			return
 		}
@@ -324,18 +324,6 @@ func (k *snapshotWriter) run(job func() error, ended func(error)) {
 			}
 		})
 	})
-}
-
-// dropBoundary returns the first index of the newest segment whose predecessors can all be deleted:
-// they are below start and needed, and the segment's snapshot is durable.
-func dropBoundary(log *raftlog.Log, start batch.Offset, needed raftid.Index) (raftid.Index, bool) {
-	segments := log.Segments().Segments()
-	for i := len(segments) - 1; i > 0; i-- {
-		if s := segments[i]; s.FirstOffset <= start && s.First <= needed && log.HasSnapshot(s.First) {
-			return s.First, true
-		}
-	}
-	return 0, false
 }
 
 // incomingSnapshot is a snapshot that the log writer is installing in place of the log.

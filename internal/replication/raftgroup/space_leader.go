@@ -100,11 +100,5 @@ func (c *Core) hasSpace(now time.Time, id uint64) bool {
 		known = voterProgress{v.match, now}
 		c.space.progress[id] = known
 	}
-	return id == uint64(c.id) || !v.down && c.fullPeer(id) == nil && now.Sub(known.at) < maxStandstill
-}
-
-// refuses reports whether a follower would refuse the entry next because its disk is full.
-func (c *Core) refuses(id uint64, next raftid.Index) bool {
-	p := c.fullPeer(id)
-	return p != nil && next > p.sent.needed
+	return id == uint64(c.id) || !v.Down && c.fullPeer(id) == nil && now.Sub(known.at) < maxStandstill
 }

@@ -185,7 +185,7 @@ func (c *Core) Defer(f func(now time.Time)) { c.deferred = append(c.deferred, f)
 // ReportFileError reports the error of a job that has read or written the replica's key runs. A
 // full disk releases the node's reserve, corruption goes to the host, and a failed fsync ends the
 // process.
-func (c *Core) ReportFileError(err error) { c.catchUp.jobFailed(c.log.PrefixError(err)) }
+func (c *Core) ReportFileError(err error) { c.jobs.Failed(c.log.PrefixError(err)) }
 
 // RequestRoll rolls the active segment after this turn, unless the segment is empty.
 func (c *Core) RequestRoll() { c.rollRequested = true }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -138,7 +139,7 @@ func (c *Core) validate(m *pb.Message) error {
 		}
 		return nil
 	case pb.MsgApp:
-		if IsFilePart(m) {
+		if catchup.IsFilePart(m) {
 			return nil
 		}
 		return validateEntries(m)
@@ -231,7 +232,7 @@ var ErrContradicted = errors.New("leader's log contradicts committed entries")
 // committed and stored here.
 func (c *Core) checkCommitted(m *pb.Message) error {
 	committed := uint64(max(c.applied, c.log.CommitAtOpen()))
-	if m.GetType() != pb.MsgApp || m.GetIndex() > committed || m.GetTerm() < uint64(c.term) || IsFilePart(m) {
+	if m.GetType() != pb.MsgApp || m.GetIndex() > committed || m.GetTerm() < uint64(c.term) || catchup.IsFilePart(m) {
 		return nil
 	}
 

@@ -292,3 +292,15 @@ func IsForeign(f seglog.Finding) bool {
 	_, ok := parseSegmentName(strings.Replace(filepath.Base(f.File), ".idx", SegmentSuffix, 1))
 	return f.Index == 0 && !ok && filepath.Ext(f.File) != ""
 }
+
+// DropBoundary returns the first index of the newest segment whose predecessors can all be deleted:
+// they are below start and needed, and the segment's snapshot is durable.
+func (l *Log) DropBoundary(start batch.Offset, needed raftid.Index) (raftid.Index, bool) {
+	segments := l.segments.Segments()
+	for i := len(segments) - 1; i > 0; i-- {
+		if s := segments[i]; s.FirstOffset <= start && s.First <= needed && l.HasSnapshot(s.First) {
+			return s.First, true
+		}
+	}
+	return 0, false
+}

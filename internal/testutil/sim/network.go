@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
-	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 )
 
 // network carries Raft messages. Like the real transport, each direction has two connections: one
@@ -60,8 +60,8 @@ func (n *network) send(from *process, group raftid.Group, m *pb.Message) {
 	w.checkSent(m)
 	if r := from.replicas[group]; r != nil && r.catchUp != nil && len(m.GetEntries()) > 0 {
 		overlaps := r.catchUp.SentRounds(to.id) > 1
-		w.countIf(entriesOverlapped, overlaps && !raftgroup.IsFilePart(m))
-		w.countIf(partsOverlapped, overlaps && raftgroup.IsFilePart(m))
+		w.countIf(entriesOverlapped, overlaps && !catchup.IsFilePart(m))
+		w.countIf(partsOverlapped, overlaps && catchup.IsFilePart(m))
 	}
 	w.groups[group].active[raftid.Replica(m.GetFrom())] = true
 	l := n.link(from.node.id, to.id)
@@ -69,7 +69,7 @@ func (n *network) send(from *process, group raftid.Group, m *pb.Message) {
 		n.lost(from, group, m)
 		return
 	}
-	if w.deduplicating() && group > 0 && !raftgroup.IsFilePart(m) {
+	if w.deduplicating() && group > 0 && !catchup.IsFilePart(m) {
 		w.strikeFrame(from, m)
 	}
 	n.carry(l, from, to.process, group, m)

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/sections"
@@ -115,9 +116,9 @@ type member struct {
 	id          raftid.Replica
 	log         *raftlog.Log
 	raft        raftMember
-	partition   *partition.Replica       // nil in the metadata group
-	metadata    *controller.Controller   // nil in a partition
-	catchUp     *raftgroup.CatchUpBudget // nil unless Swarm.RoundBytes is set
+	partition   *partition.Replica     // nil in the metadata group
+	metadata    *controller.Controller // nil in a partition
+	catchUp     *catchup.Budget        // nil unless Swarm.RoundBytes is set
 	step        func() bool
 	due         bool // a turn is scheduled
 	closed      bool // while its process runs
@@ -316,7 +317,7 @@ func (m *member) open() error {
 
 func (m *member) openWith(cfg raftgroup.Config) (err error) {
 	if bytes := m.process.node.world.swarm.RoundBytes; bytes > 0 {
-		m.catchUp = raftgroup.NewSmallCatchUpBudget(bytes, 8)
+		m.catchUp = catchup.NewSmallBudget(bytes, 8)
 		m.catchUp.SetStep(func() int64 { return int64(bytes) })
 		cfg.CatchUp = m.catchUp
 	}

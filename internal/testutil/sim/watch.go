@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/catchup"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/sections"
@@ -263,7 +264,7 @@ func snapshotFile(dir string, i raftid.Index) string {
 
 // checkSent checks that an outgoing append carries whole batches.
 func (w *world) checkSent(m *pb.Message) {
-	if m.GetType() != pb.MsgApp || raftgroup.IsFilePart(m) {
+	if m.GetType() != pb.MsgApp || catchup.IsFilePart(m) {
 		return
 	}
 	batches, expires := false, false

@@ -1,4 +1,4 @@
-package raftgroup
+package catchup
 
 import (
 	"slices"
@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
 // queuedBytes is a BulkPeers with a fixed queue size.
@@ -16,13 +17,19 @@ type queuedBytes struct {
 
 func (q *queuedBytes) BulkBytes(uint32) int { return q.bytes }
 
+// This compiles only if package replicatest has the same limit.
+var _ [0]bool = [HoldTimeout - replicatest.CatchUpTimeout]bool{}
+
+// waking returns an owner of claims that calls wake.
+func waking(wake func()) *Sender { return &Sender{cfg: Config{Jobs: &Jobs{Wake: wake}}} }
+
 func TestBudgetGrantsUrgentClaimsFirstWithoutStarvingOthers(t *testing.T) {
 	now, queue := time.Unix(1, 0), &queuedBytes{bytes: 4 * roundBytes}
-	b := NewCatchUpBudget(queue, memlimit.Plan{Limit: 512 << 20})
+	b := NewBudget(queue, memlimit.Plan{Limit: 512 << 20})
 	var claims []*claim
 	var order []int
 	for i := range 12 {
-		claims = append(claims, b.claim(now, 2, i >= 2, &catchUp{wake: func() { order = append(order, i) }}))
+		claims = append(claims, b.claim(now, 2, i >= 2, waking(func() { order = append(order, i) })))
 	}
 	if len(order) > 0 {
 		t.Fatalf("claims %v granted while the transport's queue is full", order)
@@ -42,16 +49,16 @@ func TestBudgetGrantsUrgentClaimsFirstWithoutStarvingOthers(t *testing.T) {
 
 func TestBudgetChargesWhatWasRead(t *testing.T) {
 	for bytes, want := range map[int]int{100: 97, roundBytes: 4, 20 << 20: 1} {
-		now, b := time.Unix(1, 0), NewCatchUpBudget(nil, memlimit.Plan{Limit: 512 << 20})
+		now, b := time.Unix(1, 0), NewBudget(nil, memlimit.Plan{Limit: 512 << 20})
 		for range 200 {
-			if c := b.claim(now, 2, false, &catchUp{wake: func() {}}); b.beginRead(now, c, false) {
+			if c := b.claim(now, 2, false, waking(func() {})); b.beginRead(now, c, false) {
 				b.endRead(now, c, bytes)
 			}
 		}
 		if got := b.Stats(); got.Active != want || got.ReadBytes != int64(want*bytes) {
 			t.Errorf("rounds of %d bytes: %+v, want %d active", bytes, got, want)
 		}
-		if !b.beginRead(now, b.claim(now, 3, false, &catchUp{wake: func() {}}), false) {
+		if !b.beginRead(now, b.claim(now, 3, false, waking(func() {})), false) {
 			t.Errorf("rounds of %d bytes: another peer waits", bytes)
 		}
 	}
@@ -59,9 +66,9 @@ func TestBudgetChargesWhatWasRead(t *testing.T) {
 
 // Claims expire while their reads hang, but the reads' buffers stay limited.
 func TestBudgetLimitsHungReads(t *testing.T) {
-	now, b, reads := time.Unix(1, 0), NewCatchUpBudget(nil, memlimit.Plan{Limit: 512 << 20}), 0
+	now, b, reads := time.Unix(1, 0), NewBudget(nil, memlimit.Plan{Limit: 512 << 20}), 0
 	for range 100 {
-		if now = now.Add(time.Second); b.beginRead(now, b.claim(now, 2, false, &catchUp{wake: func() {}}), false) {
+		if now = now.Add(time.Second); b.beginRead(now, b.claim(now, 2, false, waking(func() {})), false) {
 			reads++
 		}
 	}
@@ -71,16 +78,16 @@ func TestBudgetLimitsHungReads(t *testing.T) {
 }
 
 // steppedBudget has room for eight rounds in its window, and for half a round in its step.
-func steppedBudget() *CatchUpBudget {
-	b := NewCatchUpBudget(nil, memlimit.Plan{})
+func steppedBudget() *Budget {
+	b := NewBudget(nil, memlimit.Plan{})
 	b.SetStep(func() int64 { return roundBytes / 2 })
 	return b
 }
 
 // beginReads claims ten rounds and returns those that may be read, and those that have to wait.
-func beginReads(b *CatchUpBudget, now time.Time, urgent bool) (reading, waiting []*claim) {
+func beginReads(b *Budget, now time.Time, urgent bool) (reading, waiting []*claim) {
 	for range 10 {
-		if c := b.claim(now, 2, urgent, &catchUp{wake: func() {}}); b.beginRead(now, c, urgent) {
+		if c := b.claim(now, 2, urgent, waking(func() {})); b.beginRead(now, c, urgent) {
 			reading = append(reading, c)
 		} else {
 			waiting = append(waiting, c)

@@ -1,4 +1,4 @@
-package raftgroup
+package catchup
 
 import (
 	"cmp"
@@ -18,8 +18,8 @@ const (
 	// roundBytes is how much a leader reads for a follower at a time. A round exceeds it only with
 	// a snapshot, or with a last entry that is larger than the others.
 	roundBytes = 4 << 20
-	// defaultWindow is the window of a replica without a node's budget, such as the metadata's.
-	defaultWindow = 2 * roundBytes
+	// DefaultWindow is the window of a replica without a node's budget, such as the metadata's.
+	DefaultWindow = 2 * roundBytes
 	// maxBulkBytes is how much may be queued in the transport for a further round to be read. More
 	// would not make a slow link faster, and would only delay urgent rounds.
 	maxBulkBytes = 4 * roundBytes
@@ -41,18 +41,18 @@ const (
 
 // BulkPeers carries catch-up traffic, so that it neither delays nor displaces other messages.
 type BulkPeers interface {
-	// SendBulk is like Peers.Send. Its messages are delivered in order and after the appends that
+	// SendBulk is like raftgroup.Peers.Send. Its messages are delivered in order and after the appends that
 	// were passed to Send earlier, but later appends may overtake them.
 	SendBulk(group raftid.Group, messages []*pb.Message)
 	// BulkBytes returns the bytes passed to SendBulk that are still queued for a node.
 	BulkBytes(node uint32) int
 }
 
-// CatchUpBudget limits what the leaders on one node read for lagging followers, per peer node. A
+// Budget limits what the leaders on one node read for lagging followers, per peer node. A
 // leader claims one round at a time and queues again once it is sent, so the Raft groups take
 // turns, and one that is alone gets the whole window. Learners are also throttled
-// (catchup_throttle.go). It is safe for concurrent use.
-type CatchUpBudget struct {
+// (throttle.go). It is safe for concurrent use.
+type Budget struct {
 	bulk BulkPeers
 	// window limits the rounds that are being read or are unacknowledged, for one peer.
 	window int
@@ -63,13 +63,13 @@ type CatchUpBudget struct {
 
 	mu    sync.Mutex
 	peers []*peerBudget
-	stats CatchUpStats
+	stats Stats
 
 	learners learnerThrottle
 }
 
-// CatchUpStats describes a CatchUpBudget, summed over all peers.
-type CatchUpStats struct {
+// Stats describes a Budget, summed over all peers.
+type Stats struct {
 	// Waiting and Active are the followers that wait for a round without having one, and that have
 	// any.
 	Waiting, Active int
@@ -95,7 +95,7 @@ type peerBudget struct {
 // claim is a leader's request for one round. The budget's lock guards its fields.
 type claim struct {
 	peer  *peerBudget
-	owner *catchUp // woken when the claim is granted
+	owner *Sender // woken when the claim is granted
 	// place is the claim's element in queue, or nil once it is granted or released.
 	queue *list.List
 	place *list.Element
@@ -108,19 +108,25 @@ type claim struct {
 	sent bool // for SentRounds; the owner's loop sets it without the lock
 }
 
-// NewCatchUpBudget returns a budget whose traffic goes through bulk, or through each replica's
-// Config.Peers if bulk is nil.
-func NewCatchUpBudget(bulk BulkPeers, memory memlimit.Plan) *CatchUpBudget {
-	return newCatchUpBudget(bulk, max(int(memory.Window()), roundBytes))
+// NewBudget returns a budget whose traffic goes through bulk, or through each replica's
+// Send if bulk is nil.
+func NewBudget(bulk BulkPeers, memory memlimit.Plan) *Budget {
+	return newBudget(bulk, max(int(memory.Window()), roundBytes))
 }
 
-func newCatchUpBudget(bulk BulkPeers, window int) *CatchUpBudget {
-	return &CatchUpBudget{
+func newBudget(bulk BulkPeers, window int) *Budget {
+	return &Budget{
 		bulk: bulk, window: window, readBytes: roundBytes,
 		step:     func() int64 { return math.MaxInt64 },
 		learners: learnerThrottle{followers: map[uint32]*bucket{}},
 	}
 }
+
+// NewDefaultBudget returns a budget of DefaultWindow, for one replica that shares none.
+func NewDefaultBudget() *Budget { return newBudget(nil, DefaultWindow) }
+
+// Window returns the bytes that may be in flight to one peer.
+func (b *Budget) Window() int { return b.window }
 
 // SetStep limits the rounds that are being read for one peer to the bytes that step returns, which is
 // meant to be pacing.Pacer.WriteStep. Call it before the budget is used.
@@ -128,10 +134,10 @@ func newCatchUpBudget(bulk BulkPeers, window int) *CatchUpBudget {
 // Eight rounds that are read at once fill the disk's queue and occupy as many CPUs, and then arrive
 // together. One after another they deliver about as much. A read starts as soon as the last one has
 // ended, so nothing rests, and urgent claims do not wait at all.
-func (b *CatchUpBudget) SetStep(step func() int64) { b.step = step }
+func (b *Budget) SetStep(step func() int64) { b.step = step }
 
 // roundLimit returns the most bytes that a round should read.
-func (b *CatchUpBudget) roundLimit(fullSize bool) int {
+func (b *Budget) roundLimit(fullSize bool) int {
 	if fullSize {
 		return b.readBytes
 	}
@@ -139,15 +145,15 @@ func (b *CatchUpBudget) roundLimit(fullSize bool) int {
 }
 
 // Stats returns the current statistics, or zeros for a nil budget.
-func (b *CatchUpBudget) Stats() CatchUpStats {
+func (b *Budget) Stats() Stats {
 	if b == nil {
-		return CatchUpStats{}
+		return Stats{}
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s := b.stats
 	for _, p := range b.peers {
-		active := map[*catchUp]bool{}
+		active := map[*Sender]bool{}
 		for _, c := range p.active {
 			active[c.owner] = true
 		}
@@ -163,14 +169,14 @@ func (b *CatchUpBudget) Stats() CatchUpStats {
 	return s
 }
 
-func (b *CatchUpBudget) count(change func(*CatchUpStats)) {
+func (b *Budget) count(change func(*Stats)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	change(&b.stats)
 }
 
 // claim queues a claim for a round to a node. The caller must release it.
-func (b *CatchUpBudget) claim(now time.Time, node uint32, urgent bool, owner *catchUp) *claim {
+func (b *Budget) claim(now time.Time, node uint32, urgent bool, owner *Sender) *claim {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	at := slices.IndexFunc(b.peers, func(p *peerBudget) bool { return p.node == node })
@@ -204,7 +210,7 @@ func (c *claim) dequeue() {
 
 // beginRead reports whether c is granted. If so, the caller must read and then call endRead.
 // Otherwise it must ask again when woken and on every tick.
-func (b *CatchUpBudget) beginRead(now time.Time, c *claim, urgent bool) bool {
+func (b *Budget) beginRead(now time.Time, c *claim, urgent bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := c.peer
@@ -222,7 +228,7 @@ func (b *CatchUpBudget) beginRead(now time.Time, c *claim, urgent bool) bool {
 }
 
 // endRead charges c with the bytes that were read instead of a full round.
-func (b *CatchUpBudget) endRead(now time.Time, c *claim, bytes int) {
+func (b *Budget) endRead(now time.Time, c *claim, bytes int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	c.peer.reads--
@@ -237,14 +243,14 @@ func (b *CatchUpBudget) endRead(now time.Time, c *claim, bytes int) {
 }
 
 // reading reports whether any read for the peer of c is running.
-func (b *CatchUpBudget) reading(c *claim) bool {
+func (b *Budget) reading(c *claim) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return c.peer.reads > 0
 }
 
 // extend postpones the expiry of rounds because their follower has made progress.
-func (b *CatchUpBudget) extend(now time.Time, rounds []sentRound) {
+func (b *Budget) extend(now time.Time, rounds []sentRound) {
 	if len(rounds) == 0 {
 		return
 	}
@@ -256,7 +262,7 @@ func (b *CatchUpBudget) extend(now time.Time, rounds []sentRound) {
 }
 
 // release ends a claim, whether it is waiting, granted or expired.
-func (b *CatchUpBudget) release(now time.Time, c *claim) {
+func (b *Budget) release(now time.Time, c *claim) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	c.dequeue()
@@ -271,7 +277,7 @@ func (c *claim) charge(bytes int) {
 
 // grant expires claims and grants as many waiting ones as fit. Expiry does not depend on the
 // claim's owner, whose loop or read may hang.
-func (b *CatchUpBudget) grant(now time.Time, p *peerBudget) {
+func (b *Budget) grant(now time.Time, p *peerBudget) {
 	p.polled = now
 	p.active = slices.DeleteFunc(p.active, func(c *claim) bool {
 		if c.bytes > 0 && now.After(c.deadline) {
@@ -297,13 +303,13 @@ func (b *CatchUpBudget) grant(now time.Time, p *peerBudget) {
 		c.deadline = now.Add(claimTimeout)
 		c.readUntil = now.Add(pollInterval)
 		p.active = append(p.active, c)
-		c.owner.wake()
+		c.owner.cfg.Jobs.Wake()
 	}
 }
 
 // hasRoom reports whether another round fits. On a slow link the bytes of expired claims are still
 // in the transport.
-func (b *CatchUpBudget) hasRoom(p *peerBudget) bool {
+func (b *Budget) hasRoom(p *peerBudget) bool {
 	return p.bytes+roundBytes <= b.window && p.reads < maxReads &&
 		(b.bulk == nil || b.bulk.BulkBytes(p.node) < min(b.window, maxBulkBytes))
 }
@@ -311,7 +317,7 @@ func (b *CatchUpBudget) hasRoom(p *peerBudget) bool {
 // stepHasRoom reports whether another round may be read beside those that are being read. Each is
 // taken to be as large as the last, so that many small partitions are still read in parallel. A read
 // counts only for pollInterval, because it or its loop may hang.
-func (b *CatchUpBudget) stepHasRoom(now time.Time, p *peerBudget) bool {
+func (b *Budget) stepHasRoom(now time.Time, p *peerBudget) bool {
 	var reading int64
 	for _, c := range p.active {
 		if now.Before(c.readUntil) {

@@ -1,4 +1,4 @@
-package raftgroup
+package catchup
 
 import (
 	"testing"
@@ -8,7 +8,7 @@ import (
 )
 
 func TestThrottleAdmitsSixteenLearnersRepairsFirst(t *testing.T) {
-	throttle, now, woken := &NewCatchUpBudget(nil, memlimit.Plan{}).learners, time.Unix(1, 0), map[int]bool{}
+	throttle, now, woken := &NewBudget(nil, memlimit.Plan{}).learners, time.Unix(1, 0), map[int]bool{}
 	var slots []*slot
 	for i := range maxLearners + 2 {
 		slots = append(slots, &slot{wake: func() { woken[i] = true }})
@@ -42,7 +42,7 @@ func TestThrottleSharesRates(t *testing.T) {
 		"the lower of Kafka's rates": {limits: [2]Throttle{{LeaderRate: rate, FollowerRate: 9 * rate}, {LeaderRate: rate}}, secondFirst: false, total: rate},
 		"Kafka's rate is separate":   {limits: [2]Throttle{{Rate: rate, LeaderRate: 2 * rate}, {Rate: rate}}, secondFirst: false, total: 3 * rate},
 	} {
-		throttle, now, read := &NewCatchUpBudget(nil, memlimit.Plan{}).learners, time.Unix(1, 0), [2]float64{}
+		throttle, now, read := &NewBudget(nil, memlimit.Plan{}).learners, time.Unix(1, 0), [2]float64{}
 		for range 1000 {
 			now = now.Add(tickInterval)
 			for i, limits := range c.limits {

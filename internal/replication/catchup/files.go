@@ -1,8 +1,7 @@
-package raftgroup
+package catchup
 
 import (
 	"encoding/binary"
-	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
@@ -11,10 +10,9 @@ import (
 
 // A snapshot with a compacted prefix or key runs is installed only after all its files are verified
 // and durable on the follower. Its messages are Raft's types with a fileNote as their context, so
-// they share the catch-up queue, budget and throttle with entries. They are sent only at cluster
-// version 2, as the files need it.
+// they share the catch-up queue, budget and throttle with entries.
 //
-//	leader (catchup_files_leader.go)             follower (catchup_files_follower.go)
+//	leader (files_leader.go)                follower (receiver.go)
 //	MsgSnap with the manifest               holds it back from Raft
 //	                                        rejecting MsgAppResp: the file and position it wants
 //	a round of MsgApps with file parts      writes them
@@ -85,21 +83,4 @@ func parseFileNote(m *pb.Message) (n fileNote, ok bool) {
 func IsFilePart(m *pb.Message) bool {
 	_, noted := parseFileNote(m)
 	return noted && m.GetType() == pb.MsgApp && len(m.GetEntries()) == 1
-}
-
-// filterForFileTransfer handles a valid message as far as file transfers are concerned, and reports
-// whether Raft is to see it.
-func (c *Core) filterForFileTransfer(now time.Time, m *pb.Message) bool {
-	note, noted := parseFileNote(m)
-	switch {
-	case m.GetType() == pb.MsgSnap:
-		return !c.holdSnapshot(now, m, note)
-	case !noted:
-		return true
-	case m.GetType() == pb.MsgAppResp:
-		c.receiveWant(now, m, note)
-		return false
-	default:
-		return !c.receivePart(now, m, note)
-	}
 }

@@ -1,4 +1,4 @@
-package raftgroup
+package catchup
 
 import (
 	"errors"
@@ -52,30 +52,30 @@ func (t *fileTransfer) recordDistance(now time.Time, distance int64) {
 }
 
 // beginFileTransfer takes over the files of a snapshot round that is about to be sent.
-func (c *Core) beginFileTransfer(now time.Time, v *peerProgress, r *round) {
-	c.endFileTransfer(v)
+func (s *Sender) beginFileTransfer(now time.Time, v *Follower, r *round) {
+	s.endFileTransfer(v)
 	meta := r.messages[0].GetSnapshot().GetMetadata()
 	v.fileTransfer = &fileTransfer{
 		files: r.pinned, index: raftid.Index(meta.GetIndex()), term: meta.GetTerm(),
 		want: fileNote{remaining: r.pinned.Bytes()}, least: math.MaxInt64, progressAt: now,
 	}
-	r.messages[0].Context = c.nextRound(v.fileTransfer)
-	c.logger.Info("sending snapshot with files", "follower", nodeOf(v.id), "bytes", v.fileTransfer.want.remaining)
+	r.messages[0].Context = s.nextRound(v.fileTransfer)
+	s.cfg.Logger.Info("sending snapshot with files", "follower", nodeOf(v.ID), "bytes", v.fileTransfer.want.remaining)
 }
 
 // endFileTransfer stops keeping files and segments for a follower.
-func (c *Core) endFileTransfer(v *peerProgress) {
+func (s *Sender) endFileTransfer(v *Follower) {
 	if v.fileTransfer != nil {
-		c.unpin(v.fileTransfer.files)
+		s.unpin(v.fileTransfer.files)
 		v.fileTransfer = nil
-		c.RequestSweep()
+		s.leader.RequestSweep()
 	}
 }
 
 // unpin releases files in the background, since that may remove them. files may be nil.
-func (c *Core) unpin(files *raftlog.PinnedFiles) {
+func (s *Sender) unpin(files *raftlog.PinnedFiles) {
 	if files != nil {
-		c.catchUp.background(func() task {
+		s.cfg.Jobs.Run(func() task {
 			files.Release()
 			return func(time.Time) {}
 		})
@@ -83,60 +83,55 @@ func (c *Core) unpin(files *raftlog.PinnedFiles) {
 }
 
 // checkFileTransfer follows a transfer's progress, and ends one that is complete or cannot go on.
-func (c *Core) checkFileTransfer(now time.Time, v *peerProgress, match raftid.Index) {
+func (s *Sender) checkFileTransfer(now time.Time, v *Follower, match raftid.Index) {
 	t := v.fileTransfer
 	if t == nil {
 		return
 	}
 	if t.sendsFiles() && match >= t.index {
-		c.unpin(t.files)
+		s.unpin(t.files)
 		t.files, t.least = nil, math.MaxInt64
 	}
 	if !t.sendsFiles() {
-		t.recordDistance(now, int64(c.lastIndex-match))
+		t.recordDistance(now, int64(s.leader.Position().Last-match))
 	}
 	reason := ""
 	switch {
 	case !v.behind && !t.sendsFiles():
-		c.endFileTransfer(v)
+		s.endFileTransfer(v)
 		return
 	case now.Sub(t.progressAt) >= transferTimeout:
 		reason = "no progress"
-	case max(t.index, match)+1 < c.log.RetainedFrom():
+	case max(t.index, match)+1 < s.cfg.Log.RetainedFrom():
 		reason = "log deleted"
-	case t.sendsFiles() && c.log.Prefix().Corruption() != nil:
+	case t.sendsFiles() && s.cfg.Log.Prefix().Corruption() != nil:
 		reason = "prefix corrupt"
-	case t.sendsFiles() && c.holds.low() && t.files.Outdated():
+	case t.sendsFiles() && s.diskLow() && t.files.Outdated():
 		reason = "disk low"
 	default:
 		return
 	}
-	c.logger.Warn("giving up snapshot transfer; it will start again", "follower", nodeOf(v.id), "reason", reason)
+	s.cfg.Logger.Warn("giving up snapshot transfer; it will start again", "follower", nodeOf(v.ID), "reason", reason)
 	v.snapshotAfter = now.Add(transferPause)
 	if t.sendsFiles() {
-		c.loseRounds(now, v)
+		s.loseRounds(now, v)
 	}
-	c.endFileTransfer(v)
-}
-
-// hasFileTransfers reports whether anything is kept for a transfer, whose time limit needs ticks.
-func (c *Core) hasFileTransfers() bool {
-	return slices.ContainsFunc(c.followers.peers, func(v peerProgress) bool { return v.fileTransfer != nil })
+	s.endFileTransfer(v)
 }
 
 // advanceFileTransfer asks what a follower wants next, or starts to read it.
-func (c *Core) advanceFileTransfer(now time.Time, v *peerProgress) {
+func (s *Sender) advanceFileTransfer(now time.Time, v *Follower) {
 	t := v.fileTransfer
-	if v.inRound() {
-		c.confirm(now, v)
+	if v.InRound() {
+		s.confirm(now, v)
 	}
 	switch {
-	case v.mayReadAhead(now, int(min(t.want.window, int64(c.catchUp.budget.window)))) && !c.refuses(v.id, t.index):
-		c.beginRound(now, v, minPartBytes, t.readParts(t.lacks, false))
-	case !v.inRound() && v.responsive(now):
-		c.beginRound(now, v, minPartBytes, t.readParts(raftlog.Missing{Next: t.want.part, Bytes: t.want.remaining}, t.want.mismatch))
+	case v.mayReadAhead(now, int(min(t.want.window, int64(s.cfg.Budget.window)))) && !s.refuses(v.ID, t.index):
+		s.beginRound(now, v, minPartBytes, t.readParts(t.lacks, false))
+	case !v.InRound() && v.Responsive(now):
+		s.beginRound(now, v, minPartBytes, t.readParts(raftlog.Missing{Next: t.want.part, Bytes: t.want.remaining}, t.want.mismatch))
 	default:
-		c.releaseClaim(now, v)
+		s.releaseClaim(now, v)
 	}
 }
 
@@ -151,7 +146,7 @@ func (t *fileTransfer) readParts(lacks raftlog.Missing, mismatch bool) func(limi
 		}
 		for r.err == nil && !r.final && r.bytes < limit && len(r.messages) < maxRoundMessages {
 			var data []byte
-			data, r.err = files.Read(r.lacks.Next, min(limit-r.bytes, maxMessageBytes))
+			data, r.err = files.Read(r.lacks.Next, min(limit-r.bytes, MaxMessageBytes))
 			r.final = len(data) == 0
 			if r.final {
 				break
@@ -169,65 +164,76 @@ func (t *fileTransfer) readParts(lacks raftlog.Missing, mismatch bool) func(limi
 
 // sendParts sends a round of readParts. A failed read ends only the transfer: if it has found
 // corruption, the leader is under the condition Corrupt and its successor sends the files.
-func (c *Core) sendParts(now time.Time, v *peerProgress, r *round) {
+func (s *Sender) sendParts(now time.Time, v *Follower, r *round) {
 	t := v.fileTransfer
 	if t != r.fileTransfer || !t.sendsFiles() {
 		v.continues = false
-		c.releaseClaim(now, v)
+		s.releaseClaim(now, v)
 		return
 	}
-	r.messages[len(r.messages)-1].Context, t.lacks = c.nextRound(t), r.lacks
+	r.messages[len(r.messages)-1].Context, t.lacks = s.nextRound(t), r.lacks
 	v.recordRound(now, r.err == nil && !r.final)
 	if r.err != nil {
 		if !errors.Is(r.err, raftlog.ErrNotPinned) { // else the follower holds an earlier snapshot
-			c.logger.Warn("failed to read a snapshot file for a follower", "follower", nodeOf(v.id), "error", r.err)
+			s.cfg.Logger.Warn("failed to read a snapshot file for a follower", "follower", nodeOf(v.ID), "error", r.err)
 		}
-		c.loseRounds(now, v)
+		s.loseRounds(now, v)
 		return
 	}
 	for _, m := range r.messages {
 		m.Index, m.LogTerm = new(uint64(t.index)), new(t.term)
-		c.sendCatchUp(v, m)
+		s.send(v, m)
 	}
 }
 
 // nextRound returns the context of the message that ends a new round.
-func (c *Core) nextRound(t *fileTransfer) []byte {
-	c.catchUp.rounds++
-	t.round = c.catchUp.rounds
+func (s *Sender) nextRound(t *fileTransfer) []byte {
+	s.rounds++
+	t.round = s.rounds
 	return fileNote{round: t.round}.encode()
 }
 
+// TakeResponse handles a MsgAppResp of a file transfer, which Raft must not see, and reports whether
+// m is one.
+func (s *Sender) TakeResponse(now time.Time, m *pb.Message) bool {
+	want, noted := parseFileNote(m)
+	if noted {
+		s.receiveWant(now, m, want)
+	}
+	return noted
+}
+
 // receiveWant ends a round, and those before it, with the follower's response to it.
-func (c *Core) receiveWant(now time.Time, m *pb.Message, want fileNote) {
-	v := c.followers.peer(m.GetFrom())
+func (s *Sender) receiveWant(now time.Time, m *pb.Message, want fileNote) {
+	v := s.leader.Follower(m.GetFrom())
 	t, at := v.fileTransfer, slices.IndexFunc(v.sentRounds, func(r sentRound) bool { return r.number == want.round })
-	if !t.sendsFiles() || at < 0 || m.GetTerm() != uint64(c.term) {
+	if !t.sendsFiles() || at < 0 || m.GetTerm() != uint64(s.leader.Position().Term) {
 		return
 	}
 	if want.remaining > v.sentRounds[at].remaining { // it will ignore the parts after the gap
 		v.continues = false
-		c.releaseClaim(now, v)
+		s.releaseClaim(now, v)
 	}
-	c.releaseRounds(now, v, at+1)
+	s.releaseRounds(now, v, at+1)
 	first := t.want.round == 0
 	if (first || want.remaining < t.want.remaining) && !want.mismatch {
 		v.losses = 0
-		c.catchUp.budget.extend(now, v.sentRounds)
-	} else if !v.inRound() {
+		s.cfg.Budget.extend(now, v.sentRounds)
+	} else if !v.InRound() {
 		v.losses++
 	}
-	t.want, v.snapshot, v.heardAt, v.lostAt = want, false, now, now
+	t.want, v.snapshot, v.HeardAt, v.lostAt = want, false, now, now
 	t.recordDistance(now, want.remaining)
 }
 
-// prefixBytesBehind returns the bytes of prefix files that a follower is yet to get.
-func (c *Core) prefixBytesBehind(v *peerProgress) int64 {
+// PrefixBytesBehind returns the bytes of prefix files that a follower is yet to get. match is
+// the last entry that it has.
+func (s *Sender) PrefixBytesBehind(v *Follower, match raftid.Index) int64 {
 	switch {
 	case v.fileTransfer.sendsFiles():
 		return max(v.fileTransfer.want.remaining, 0)
-	case v.behind && v.match+1 < c.log.RetainedFrom():
-		m := c.log.Prefix().Manifest()
+	case v.behind && match+1 < s.cfg.Log.RetainedFrom():
+		m := s.cfg.Log.Prefix().Manifest()
 		return m.Bytes() + m.KeyBytes()
 	default:
 		return 0

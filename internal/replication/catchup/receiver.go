@@ -1,4 +1,4 @@
-package raftgroup
+package catchup
 
 import (
 	"errors"
@@ -7,13 +7,34 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // downloadRetry is how long a follower asks for nothing after a failed write.
 const downloadRetry = time.Second
+
+// Receiver is a follower's side of a snapshot with files. The loop goroutine owns it.
+type Receiver struct {
+	cfg      Config
+	replica  Recipient
+	download *download // nil unless files are being received
+	lossLog  loglimit.Limiter
+}
+
+// NewReceiver returns the Receiver of a replica.
+func NewReceiver(cfg Config, replica Recipient) *Receiver {
+	return &Receiver{cfg: cfg, replica: replica, lossLog: loglimit.Limiter{Interval: warnInterval}}
+}
+
+// Active reports whether files are being received.
+func (r *Receiver) Active() bool { return r.download != nil }
+
+// Writing reports whether a job writes or removes files.
+func (r *Receiver) Writing() bool { return r.download != nil && r.download.busy }
 
 // download is a follower's state while it gets the prefix files of a snapshot. Background jobs
 // write them, one at a time. The files outlast the snapshot's leader, since the next one may have
@@ -46,40 +67,40 @@ type receivedPart struct {
 	round uint64 // of the question that follows the part, or 0
 }
 
-// queuedBytes returns the bytes of the parts that are not written yet. d may be nil.
-func (d *download) queuedBytes() int64 {
-	if d == nil {
+// QueuedBytes returns the bytes of the parts that are not written yet.
+func (r *Receiver) QueuedBytes() int64 {
+	if r.download == nil {
 		return 0
 	}
-	return int64(d.partBytes)
+	return int64(r.download.partBytes)
 }
 
-// holdSnapshot reports whether a valid MsgSnap is kept from Raft, because it has a prefix and Raft
-// might install it.
-func (c *Core) holdSnapshot(now time.Time, m *pb.Message, note fileNote) bool {
-	b, _ := c.decodeSnapshot(m.GetSnapshot())
-	status := c.node.BasicStatus()
-	if len(b.Manifest) == 0 || m.GetTerm() < status.GetTerm() || uint64(b.Index) <= status.GetCommit() {
-		return false
-	}
-	if c.download == nil {
-		c.download = &download{progressAt: now}
+// Hold keeps a valid MsgSnap, whose snapshot b has a manifest, until its files have arrived.
+func (r *Receiver) Hold(now time.Time, m *pb.Message, b snapshot.Snapshot) {
+	note, _ := parseFileNote(m)
+	if r.download == nil {
+		r.download = &download{progressAt: now}
 	}
 	// During an install the message is dropped. Raft rejects the leader's question, which brings it
 	// back.
-	if d := c.download; !d.stepped {
+	if d := r.download; !d.stepped {
 		d.held, d.index, d.begin, d.round = m, b.Index, b.Manifest, note.round
 		d.ended, d.mismatch = false, false
 		for i := range d.parts {
 			d.parts[i].round = 0
 		}
 	}
-	return true
 }
 
-// receivePart takes a file part or the leader's question, and reports whether Raft is not to see m.
-func (c *Core) receivePart(now time.Time, m *pb.Message, note fileNote) bool {
-	d, isPart := c.download, len(m.GetEntries()) > 0
+// TakeAppend handles a MsgApp with a file part or the leader's question, and reports whether Raft is
+// not to see m.
+func (r *Receiver) TakeAppend(now time.Time, m *pb.Message) bool {
+	note, noted := parseFileNote(m)
+	if !noted {
+		return false
+	}
+
+	d, isPart := r.download, len(m.GetEntries()) > 0
 	if d == nil || d.held == nil || d.held.GetTerm() != m.GetTerm() || uint64(d.index) != m.GetIndex() {
 		return isPart
 	}
@@ -92,62 +113,57 @@ func (c *Core) receivePart(now time.Time, m *pb.Message, note fileNote) bool {
 		return true
 	}
 	data := m.GetEntries()[0].GetData()
-	if d.partBytes+len(data) <= c.catchUp.budget.window+maxMessageBytes && c.hasSpaceFor(now, d.index, len(data)) {
+	if d.partBytes+len(data) <= r.cfg.Budget.window+MaxMessageBytes && r.replica.ClaimSpace(now, d.index, len(data)) {
 		d.parts, d.partBytes = append(d.parts, receivedPart{FilePart: note.part, data: data}), d.partBytes+len(data)
 	}
 	return true
 }
 
-// hasSpaceFor reports whether this follower may write bytes for the snapshot at index. The leader
-// sends a rejected part again.
-func (c *Core) hasSpaceFor(now time.Time, index raftid.Index, bytes int) bool {
-	if c.diskFull() {
-		return c.mayTake(now, index, bytes)
+// Advance takes the next step of a download. Raft must have no output left. It reports whether there
+// may be some now. complete, if not nil, is the MsgSnap that Raft must now see.
+func (r *Receiver) Advance(now time.Time) (complete *pb.Message, acted bool) {
+	d := r.download
+	if d == nil {
+		return nil, false
 	}
-	return c.space.admitPart == nil || c.space.admitPart(bytes)
-}
 
-// advanceDownload takes the next step of a download. Raft must have no output left. It reports
-// whether Raft may have some now.
-func (c *Core) advanceDownload(now time.Time) (acted bool, err error) {
-	d := c.download
-	if d.held != nil && d.held.GetTerm() < uint64(c.term) {
+	at := r.replica.Position()
+	if d.held != nil && d.held.GetTerm() < uint64(at.Term) {
 		d.held, d.begin = nil, nil
 	}
 	switch {
-	case d.busy || d.stepped && c.incoming != nil:
+	case d.busy || d.stepped && r.replica.Installing():
 	case d.ended:
-		c.download = nil
-	case d.stepped || c.applied >= d.index || now.Sub(d.progressAt) >= transferTimeout:
-		c.endDownload(now)
-	case d.held == nil && c.diskFull():
+		r.download = nil
+	case d.stepped || at.Applied >= d.index || now.Sub(d.progressAt) >= transferTimeout:
+		r.endDownload(now)
+	case d.held == nil && r.replica.DiskFull():
 		// The download may be the only reason why this follower refuses the next leader's entries.
-		c.endDownload(now)
+		r.endDownload(now)
 	case d.held == nil:
 		d.parts, d.partBytes = nil, 0
 	case now.Before(d.retryAt):
-	case d.begin == nil && d.missing.Bytes > 0 && d.round > 0 && (!c.diskFull() || c.space.follower.needs(now, d.index)):
-		c.sendWant()
-		return true, nil
+	case d.begin == nil && d.missing.Bytes > 0 && d.round > 0 && (!r.replica.DiskFull() || r.replica.Needed(now, d.index)):
+		r.sendWant()
+		return nil, true
 	case d.begin != nil || len(d.parts) > 0:
-		c.writeParts()
+		r.writeParts()
 	case d.missing.Bytes == 0:
 		m := d.held
 		d.held, d.stepped = nil, true
-		c.includeSelf(m)
-		return true, c.storage.guard(func() error { return c.node.Step(m) })
+		return m, true
 	}
-	return false, nil
+	return nil, false
 }
 
 // sendWant responds to the leader's question.
-func (c *Core) sendWant() {
-	d := c.download
+func (r *Receiver) sendWant() {
+	d := r.download
 	want := fileNote{
-		round: d.round, mismatch: d.mismatch, part: d.missing.Next, remaining: d.missing.Bytes, window: int64(c.catchUp.budget.window),
+		round: d.round, mismatch: d.mismatch, part: d.missing.Next, remaining: d.missing.Bytes, window: int64(r.cfg.Budget.window),
 	}
-	c.out = append(c.out, &pb.Message{
-		Type: pb.MsgAppResp.Enum(), From: new(uint64(c.id)), To: new(d.held.GetFrom()), Term: new(d.held.GetTerm()),
+	r.replica.Send(&pb.Message{
+		Type: pb.MsgAppResp.Enum(), From: new(r.cfg.ID), To: new(d.held.GetFrom()), Term: new(d.held.GetTerm()),
 		Reject: new(true), Context: want.encode(),
 	})
 	d.round = 0
@@ -155,14 +171,14 @@ func (c *Core) sendWant() {
 
 // writeParts starts a job that begins the download of a new manifest and writes the queued parts of
 // one round. A failure keeps the complete files, and the leader sends the rest again.
-func (c *Core) writeParts() {
-	d, log := c.download, c.log
+func (r *Receiver) writeParts() {
+	d, log := r.download, r.cfg.Log
 	held, begin, parts := d.held, d.begin, d.parts
 	d.busy, d.begin, d.parts = true, nil, nil
 	if at := slices.IndexFunc(parts, func(p receivedPart) bool { return p.round > 0 }); at >= 0 {
 		parts, d.parts, d.round = parts[:at+1], slices.Clone(parts[at+1:]), parts[at].round
 	}
-	c.catchUp.background(func() task {
+	r.cfg.Jobs.Run(func() task {
 		var err error
 		if begin != nil {
 			err = log.BeginDownload(begin)
@@ -183,26 +199,26 @@ func (c *Core) writeParts() {
 			}
 			d.busy, d.missing, d.partBytes = false, missing, d.partBytes-bytes
 			if err != nil {
-				c.downloadFailed(now, err)
+				r.downloadFailed(now, err)
 			}
 		}
 	})
 }
 
-func (c *Core) downloadFailed(now time.Time, err error) {
-	d := c.download
+func (r *Receiver) downloadFailed(now time.Time, err error) {
+	d := r.download
 	d.retryAt, d.mismatch = now.Add(downloadRetry), errors.Is(err, prefix.ErrMismatch)
-	c.catchUp.jobFailed(err)
-	if suppressed, ok := c.catchUp.lossLog.Allow(now); ok {
-		c.logger.Warn("failed to store a snapshot file from the leader; will retry", "error", err, "suppressed", suppressed)
+	r.cfg.Jobs.Failed(err)
+	if suppressed, ok := r.lossLog.Allow(now); ok {
+		r.cfg.Logger.Warn("failed to store a snapshot file from the leader; will retry", "error", err, "suppressed", suppressed)
 	}
 }
 
 // endDownload starts a job that removes the received files, unless they were installed.
-func (c *Core) endDownload(now time.Time) {
-	d, log := c.download, c.log
+func (r *Receiver) endDownload(now time.Time) {
+	d, log := r.download, r.cfg.Log
 	*d = download{busy: true, ended: true, progressAt: now}
-	c.catchUp.background(func() task {
+	r.cfg.Jobs.Run(func() task {
 		log.EndDownload()
 		return func(time.Time) { d.busy = false }
 	})

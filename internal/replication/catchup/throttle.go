@@ -1,4 +1,4 @@
-package raftgroup
+package catchup
 
 import (
 	"container/list"
@@ -13,6 +13,8 @@ const (
 	maxLearners = 16
 	// slotTimeout is how long a learner keeps its slot without asking for a round.
 	slotTimeout = 10 * time.Second
+	// tickInterval is how often a leader asks again for a learner that has to wait.
+	tickInterval = 100 * time.Millisecond
 	// throttleBurst is for how long an unused rate adds up. Throttled learners may ask only once
 	// per tick.
 	throttleBurst = 2 * tickInterval
@@ -31,7 +33,7 @@ type Throttle struct {
 	LeaderRate, FollowerRate int64
 }
 
-// learnerThrottle is the part of a CatchUpBudget that limits learners.
+// learnerThrottle is the part of a Budget that limits learners.
 type learnerThrottle struct {
 	mu             sync.Mutex
 	active         []*slot
@@ -71,7 +73,7 @@ type learner struct {
 	slot    *slot
 	grant   grant
 	retryAt time.Time
-	// madeUp is the part of catchUp.proposedBytes that gives the learner no further live round.
+	// madeUp is the part of Sender.proposedBytes that gives the learner no further live round.
 	madeUp int64
 }
 
@@ -183,27 +185,27 @@ func (b *bucket) fill(now time.Time, rate int64) {
 
 // grantRound reports whether the next round may be read for a follower, and sets its grant. A
 // leader must ask again when woken and on every tick.
-func (c *Core) grantRound(now time.Time, v *peerProgress) (ok bool) {
-	k, l := &c.catchUp, &v.throttled
-	if !v.learner || k.throttle == nil {
+func (s *Sender) grantRound(now time.Time, v *Follower) (ok bool) {
+	l := &v.throttled
+	if !v.Learner || s.cfg.Throttle == nil {
 		l.grant = grant{bytes: roundBytes}
 		return true
 	}
 	if l.slot == nil {
-		l.slot, l.madeUp = &slot{wake: k.wake}, k.proposedBytes
+		l.slot, l.madeUp = &slot{wake: s.cfg.Jobs.Wake}, s.proposedBytes
 	}
-	if c.needsSlot(v) && !k.budget.learners.acquire(now, l.slot, c.reconciler.repair) {
-		l.madeUp = k.proposedBytes
+	if s.needsSlot(v) && !s.cfg.Budget.learners.acquire(now, l.slot, s.leader.Repairs()) {
+		l.madeUp = s.proposedBytes
 		return false
 	}
-	if live := k.proposedBytes - l.madeUp; live >= minRoundBytes {
+	if live := s.proposedBytes - l.madeUp; live >= minRoundBytes {
 		l.grant = grant{bytes: int(min(live, roundBytes)), live: true}
 		return true
 	}
 	if now.Before(l.retryAt) {
 		return false
 	}
-	if l.grant, ok = k.budget.learners.take(now, nodeOf(v.id), k.throttle(nodeOf(v.id)), c.reconciler.repair); !ok {
+	if l.grant, ok = s.cfg.Budget.learners.take(now, nodeOf(v.ID), s.cfg.Throttle(nodeOf(v.ID)), s.leader.Repairs()); !ok {
 		l.retryAt = now.Add(throttleRetry)
 	}
 	return ok
@@ -211,21 +213,24 @@ func (c *Core) grantRound(now time.Time, v *peerProgress) (ok bool) {
 
 // needsSlot reports whether a follower counts toward maxLearners. A learner that waits for disk space
 // does not, or it would hold up the copies that fit. It is sent only snapshots, which may free space.
-func (c *Core) needsSlot(v *peerProgress) bool { return v.learner && c.fullPeer(v.id) == nil }
+func (s *Sender) needsSlot(v *Follower) bool {
+	_, full := s.leader.FullFollower(v.ID)
+	return v.Learner && !full
+}
 
 // settleRound accounts for the bytes that were read under a follower's grant.
-func (c *Core) settleRound(v *peerProgress, bytes int) {
+func (s *Sender) settleRound(v *Follower, bytes int) {
 	if l := &v.throttled; l.grant.live {
 		l.madeUp += int64(bytes)
 	} else if len(l.grant.buckets) > 0 {
-		c.catchUp.budget.learners.settle(l.grant, bytes)
+		s.cfg.Budget.learners.settle(l.grant, bytes)
 	}
 }
 
 // releaseSlot lets another learner catch up in place of a follower.
-func (c *Core) releaseSlot(now time.Time, v *peerProgress) {
+func (s *Sender) releaseSlot(now time.Time, v *Follower) {
 	if l := &v.throttled; l.slot != nil {
-		c.catchUp.budget.learners.release(now, l.slot)
+		s.cfg.Budget.learners.release(now, l.slot)
 		l.slot = nil
 	}
 }
