@@ -65,13 +65,13 @@ func (d *disclosures) take(writer topicWriter, want int, now time.Time) (availab
 }
 
 // prober is a principal that may write to a topic, but not read it. It implements
-// partition.ProbeLimit.
+// keydedup.ProbeLimit.
 type prober struct {
 	server *Server
 	writer topicWriter
 }
 
-// AllowProbe implements partition.ProbeLimit.
+// AllowProbe implements keydedup.ProbeLimit.
 func (p *prober) AllowProbe(conflict bool) bool {
 	if conflict {
 		return p.take(1) > 0

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/server/errcode"
@@ -51,10 +52,10 @@ func (k *produceCheck) planKeys(
 func (p *producedPartition) keyClaimBytes() int64 {
 	switch s := &p.submission; {
 	case s.Keys != nil:
-		return partition.KeyClaimBytes(len(s.Keys.List), s.Keys.RawBytes())
+		return keydedup.ClaimBytes(len(s.Keys.List), s.Keys.RawBytes())
 	case p.keys != nil && p.keys.late:
 		keys := min(int(s.Header.Count), keyrules.MaxKeysPerBatch)
-		return partition.KeyClaimBytes(keys, request.RawKeyBytesMax(p.keys.scheme, s.Header))
+		return keydedup.ClaimBytes(keys, request.RawKeyBytesMax(p.keys.scheme, s.Header))
 	default:
 		return 0
 	}
@@ -104,7 +105,7 @@ func (k *produceCheck) knownConflicts(position int, h batch.Header) wire.Outcome
 
 // mixed reports whether the HTTP API will send the batch again in parts, which is routine.
 func (p *producedPartition) mixed() bool {
-	return p.acked.Load() && errors.Is(p.ack.Err, partition.ErrKeysMixed)
+	return p.acked.Load() && errors.Is(p.ack.Err, keydedup.ErrKeysMixed)
 }
 
 // outcomes returns what the response says about each record of an acknowledged batch.
@@ -134,7 +135,7 @@ func (p *producedPartition) recordErrors() wire.RecordErrors {
 		return wire.RecordErrors{Indexes: indexes, Message: msgKeyMissing, First: missing.Error()}
 	}
 
-	switch named, ok := errors.AsType[*partition.RecordsError](p.ack.Err); {
+	switch named, ok := errors.AsType[*keydedup.RecordsError](p.ack.Err); {
 	case ok && p.mixed():
 		return wire.RecordErrors{Indexes: named.Deltas, Message: errcode.MsgKeyDuplicate}
 	case ok:

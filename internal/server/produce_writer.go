@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -335,7 +336,7 @@ func (p *producedPartition) result() (wire.ProduceResult, error) {
 		r.LogStartOffset = int64(p.ack.LogStart)
 	}
 
-	if named, ok := errors.AsType[*partition.RecordsError](p.ack.Err); ok && named.Outcomes != nil {
+	if named, ok := errors.AsType[*keydedup.RecordsError](p.ack.Err); ok && named.Outcomes != nil {
 		r.Outcomes = named.Outcomes
 		r.RejectsConflicts = true
 	}

@@ -4,8 +4,9 @@ import "context"
 
 const (
 	keyrulesDir  = "internal/replication/keyrules/"
-	keyStateFile = partitionDir + "keys.go"
-	keyLeadFile  = partitionDir + "keydecide.go"
+	keydedupDir  = "internal/replication/keydedup/"
+	keyStateFile = keydedupDir + "state.go"
+	keyLeadFile  = keydedupDir + "decide.go"
 )
 
 // keyBug is a replicaBug that only the seeds with idempotency keys can detect.
@@ -19,14 +20,14 @@ var keyBugs = []replicaBug{
 	{"keys: the leader ignores the keys of its unapplied batches", keyLeadFile, []edit{
 		{"k.head[fp]; ok", "k.head[fp]; ok && false"},
 	}, 50},
-	{"keys: a conflict is rejected before its copy is written", partitionDir + "keyconflicts.go", []edit{
-		{"sm.keys.asker.checkConflictsWritten(now, q, v)", "stepContinue"},
+	{"keys: a conflict is rejected before its copy is written", keydedupDir + "conflicts.go", []edit{
+		{"k.asker.checkConflictsWritten(now, q, v)", "stepContinue"},
 	}, 200},
 	{"keys: the keys of a lost proposal suppress its retry", keyStateFile, []edit{
 		{"k.head = nil", ""},
 	}, 200},
 	{"keys: a snapshot is written before its keys", keyStateFile, []edit{
-		{"if sm.appliedKeys().Held() > 0 {", "if false {"},
+		{"if k.Applied().Held() > 0 {", "if false {"},
 	}, 50},
 	{"keys: a retry of a batch of duplicates does not wait for its entry", partitionDir + "acks.go", []edit{
 		{"sm.flight.findDropped(id)", "nil, false"},

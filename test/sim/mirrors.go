@@ -13,6 +13,7 @@ const (
 	mirrorPromotions = "TestMirrorPromotions"
 
 	mirroredDecision = "internal/replication/partition/mirror.go"
+	mirroredKeys     = keydedupDir + "mirror.go"
 	checkpointer     = "internal/mirror/checkpoint.go"
 	comparison       = "internal/mirror/comparison.go"
 
@@ -34,8 +35,8 @@ var mirrorBugs = []mirrorBug{
 		nodeDir + "settings.go": {{"if t.IsMirror() {", "if false {"}},
 	}, "a mirror lacks a record of the source", 5}}},
 	{mirrorEpisodes, drillBug{"moves under load", "keyed mirror", nodeBug{"nodes: mirror: a copied record adds no idempotency key", overlay{
-		mirroredDecision: {{"if s.Header.Control() ||", "if true ||"}},
-		comparison:       {uncomparedKeys},
+		mirroredKeys: {{"if b.Header.Control() ||", "if true ||"}},
+		comparison:   {uncomparedKeys},
 	}, "a mirror does not know the key of a copied record", 5}}},
 	{mirrorEpisodes, drillBug{"moves under load", "mirror", nodeBug{"nodes: mirror: offsets are committed before the records", overlay{
 		checkpointer: {{"if c.flow.all(latest.partitions, latest.reachedBy) {", "if true {"}, unverifiedEnds},

@@ -40,7 +40,7 @@ var replicaBugs = []replicaBug{
 	}, 50},
 	{"a reelected leader keeps its stale pending state", partitionDir + "statemachine.go", []edit{
 		{"invariant.Check(sm.flight.empty(),", "invariant.Check(true,"},
-		{"sm.resetPendingKeys()\n\tsm.resetPending()", "sm.resetPendingKeys()"},
+		{"sm.keys.ResetPending()\n\tsm.resetPending()", "sm.keys.ResetPending()"},
 		{"sm.resetPending()\n\tsm.releaseReplicated()", "sm.releaseReplicated()"},
 	}, 500},
 	{"only the leader applies producer expiry", partitionDir + "producers.go", []edit{

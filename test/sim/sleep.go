@@ -33,6 +33,6 @@ var sleepBugs = []replicaBug{
 	}, 300},
 	{"sleep: a leader sleeps while a follower lacks entries", sleepFile, []edit{
 		{"idle = idle && node.live && complete && (inSync || p.IsLearner)", "_ = complete"},
-		{"case v.ID != on.self && !slices.Contains(s.accepted, v.id):", "case false:"},
+		{"case v.ID != on.self && !slices.Contains(s.accepted, v.ID):", "case false:"},
 	}, 300},
 }

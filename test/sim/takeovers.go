@@ -29,8 +29,8 @@ var takeoverBugs = []mirrorBug{
 		"internal/cluster/expiry/mirrors.go": {{"case pausedByPromotion(topic, *period, now):", "case false:"}},
 	}, paymentLost, 5}}},
 	{takeoverCutovers, drillBug{"forced", anySeed, nodeBug{"nodes: takeover: a copied payment adds no idempotency key", overlay{
-		mirroredDecision: {{"if s.Header.Control() ||", "if true ||"}},
-		comparison:       {uncomparedKeys},
+		mirroredKeys: {{"if b.Header.Control() ||", "if true ||"}},
+		comparison:   {uncomparedKeys},
 	}, "a payment is stored twice", 10}}},
 	{takeoverCutovers, drillBug{"forced", anySeed, nodeBug{"nodes: takeover: a promoted topic remembers too late a checkpoint", overlay{
 		"internal/mirror/promote.go": {{"report.checkpoints[t.name])", "max(report.checkpoints[t.name], p.cfg.Now().UnixMilli()))"}},

@@ -6,9 +6,9 @@ const (
 	keyRoundFile = "internal/replication/keyround/round.go"
 	keyQueryFile = "internal/replication/keyround/query.go"
 	meetingsFile = "internal/replication/keyround/meetings.go"
-	keyAskFile   = partitionDir + "keyask.go"
-	keyReplyFile = partitionDir + "keyreply.go"
-	freeKeysFile = partitionDir + "fastpath_freekeys.go"
+	keyAskFile   = keydedupDir + "ask.go"
+	keyReplyFile = keydedupDir + "reply.go"
+	freeKeysFile = keydedupDir + "fastpath_freekeys.go"
 )
 
 // topicKeyBug is a replicaBug that only the seeds with dedup.scope=topic can detect: one in seven.
@@ -49,7 +49,7 @@ var topicKeyBugs = []replicaBug{
 		{"case known.met && reply.Term == known.term:", "case true:"},
 	}, 500},
 	{"topic keys: meetings outlive their term", keyStateFile, []edit{
-		{"sm.keys.meetings = keyround.Meetings{}", ""},
+		{"k.meetings = keyround.Meetings{}", ""},
 	}, 500},
 	{"topic keys: a leader with older settings replies unconfirmed", keyQueryFile, []edit{
 		{" || revision < q.Revision", ""},
@@ -67,22 +67,22 @@ var topicKeyBugs = []replicaBug{
 		{"|| intents.Has(fp)", "|| intents.Has(fp) && false"},
 	}, 200},
 	{"topic keys: a new leader replies before it has applied its log", keyReplyFile, []edit{
-		{"if err := sm.raft.CheckReady(); err != nil {", `early := sm.raft.TermStart() > 0 && !sm.raft.CaughtUp()
-		if err := sm.raft.CheckReady(); early { sm.resetPendingKeys() } else if err != nil {`},
-		{"!sm.host.MetadataStale()", "!early"},
+		{"if err := k.raft.CheckReady(); err != nil {", `early := k.raft.TermStart() > 0 && !k.raft.CaughtUp()
+		if err := k.raft.CheckReady(); early { k.ResetPending() } else if err != nil {`},
+		{"!k.host.MetadataStale()", "!early"},
 		{"in.confirmed = err == nil", "if rp.raft.TermStart() > 0 && !rp.raft.CaughtUp() { err = nil }\nin.confirmed = err == nil"},
-		{"!sm.raft.Ready()", "sm.raft.TermStart() == 0"},
+		{"!k.raft.Ready()", "k.raft.TermStart() == 0"},
 	}, 500},
 	{"topic keys: a reply is made after the term of its confirmation", keyReplyFile, []edit{
 		{"failAll(err error) {", "failAll(err error) {\nif err == raftgroup.ErrNotLeader { return }"},
-		{"!sm.raft.Ready()", "false"},
+		{"!k.raft.Ready()", "false"},
 	}, 500},
 	{"topic keys: a round outlives its term", keyStateFile, []edit{
-		{"sm.rejectQueued(raftgroup.ErrNotLeader)", "a := sm.keys.asker\nsm.rejectQueued(raftgroup.ErrNotLeader)\na.closed = false\nsm.keys.asker = a"},
+		{"k.RejectQueued(raftgroup.ErrNotLeader)", "a := k.asker\nk.RejectQueued(raftgroup.ErrNotLeader)\na.closed = false\nk.asker = a"},
 	}, 500},
 	{"topic keys: the replies of an earlier round count", keyAskFile, []edit{
 		{"type attempts struct {", "type attempts struct {\nfree []string"},
-		{"a.round.Record(partition, replies[i])", `q, asked := a.leader.(keyLeader).sm.keys.queue[0], fmt.Sprint(partition, query)
+		{"a.round.Record(partition, replies[i])", `q, asked := a.leader.(*State).queue[0], fmt.Sprint(partition, query)
 		if !slices.Contains(q.free, asked) { a.round.Record(partition, replies[i]) }
 		if replies[i].OK && replies[i].Findings == nil { q.free = append(q.free, asked) }`},
 	}, 200},
@@ -106,12 +106,12 @@ var topicKeyBugs = []replicaBug{
 		{"case own < other:", "case false:"},
 	}, 200},
 	{"topic keys: a conflict is acknowledged before it is written", keyAskFile, []edit{
-		{"return stepWait", "a.leader.(keyLeader).sm.keys.replaceAsker()\nreturn stepContinue"},
+		{"return stepWait", "a.leader.(*State).replaceAsker()\nreturn stepContinue"},
 	}, 200},
 	{"topic keys: a key counts as stored without min.insync.replicas", keyReplyFile, []edit{
 		{"case row.Offset < rp.progress.replicated:", "case true:"},
 	}, 500},
 	{"topic keys: a change of the settings keeps the intents", keyLeadFile, []edit{
-		{"sm.keys.replaceAsker()", ""},
+		{"k.replaceAsker()", ""},
 	}, 200},
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
@@ -65,7 +66,7 @@ func (s *Service) commitFailures(
 		s.compress(submission, replica.Status().Compression)
 
 		err := submit(ctx, replica, submission, claim)
-		known, named := errors.AsType[*partition.RecordsError](err)
+		known, named := errors.AsType[*keydedup.RecordsError](err)
 		switch {
 		case errors.Is(err, partition.ErrKeyless):
 			return fmt.Errorf("%w: set the topic's cleanup.policy to delete", err)

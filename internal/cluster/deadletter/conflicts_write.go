@@ -8,13 +8,14 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-// WriteConflicts implements partition.TopicHost.WriteConflicts. keyround.Timeout limits each step
+// WriteConflicts implements keydedup.TopicHost.WriteConflicts. keyround.Timeout limits each step
 // and not the whole write, or else a large one could fail at every attempt.
-func (s *Service) WriteConflicts(ctx context.Context, from metadata.PartitionID, c partition.Conflicts, done func(error)) {
+func (s *Service) WriteConflicts(ctx context.Context, from metadata.PartitionID, c keydedup.Conflicts, done func(error)) {
 	s.writes.Add(func() {
 		to := destination{index: ConflictsPartition(from.Topic)}
 		w := conflictsWrite{Service: s, source: source{PartitionID: from}, conflicts: c, to: to}
@@ -30,7 +31,7 @@ func (s *Service) WriteConflicts(ctx context.Context, from metadata.PartitionID,
 type conflictsWrite struct {
 	*Service
 	source    source
-	conflicts partition.Conflicts
+	conflicts keydedup.Conflicts
 	to        destination
 }
 

@@ -57,7 +57,7 @@ func New(hub *leadercall.Hub, checkKeys Checker) *Router {
 	return r
 }
 
-// Query is partition.TopicHost.QueryKeys for a topic. The partitions in to must be ascending.
+// Query is keydedup.TopicHost.QueryKeys for a topic. The partitions in to must be ascending.
 func (r *Router) Query(topic [16]byte, q keyround.Query, to []int32, done func([]keyround.Reply)) {
 	now := monotonic.Now()
 	c := &call{

@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
-	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 )
 
-// KeyCounters sums partition.KeyCounts. It is safe for concurrent use.
+// KeyCounters sums keydedup.Counts. It is safe for concurrent use.
 type KeyCounters struct {
 	duplicates, conflicts, missing, otherCase, evictedEarly, withoutRecordKey atomic.Int64
 
@@ -25,7 +25,7 @@ type seenSpelling struct {
 const spellingLifetime = 24 * time.Hour
 
 // Add adds to the sums.
-func (c *KeyCounters) Add(more partition.KeyCounts) {
+func (c *KeyCounters) Add(more keydedup.Counts) {
 	c.duplicates.Add(more.Duplicates)
 	c.conflicts.Add(more.Conflicts)
 	c.missing.Add(more.Missing)
@@ -38,8 +38,8 @@ func (c *KeyCounters) Add(more partition.KeyCounts) {
 }
 
 // Load returns the sums.
-func (c *KeyCounters) Load() partition.KeyCounts {
-	counts := partition.KeyCounts{
+func (c *KeyCounters) Load() keydedup.Counts {
+	counts := keydedup.Counts{
 		Duplicates:       c.duplicates.Load(),
 		Conflicts:        c.conflicts.Load(),
 		Missing:          c.missing.Load(),
@@ -54,7 +54,7 @@ func (c *KeyCounters) Load() partition.KeyCounts {
 }
 
 // CountKeys adds to the slot's counts, which outlast its replicas.
-func (s Slot) CountKeys(counts partition.KeyCounts) {
+func (s Slot) CountKeys(counts keydedup.Counts) {
 	counters := &s.state().keyCounts
 	if counters.Load() == nil {
 		counters.CompareAndSwap(nil, new(KeyCounters))
@@ -63,9 +63,9 @@ func (s Slot) CountKeys(counts partition.KeyCounts) {
 }
 
 // KeyCounts returns the sums of CountKeys.
-func (s Slot) KeyCounts() partition.KeyCounts {
+func (s Slot) KeyCounts() keydedup.Counts {
 	if counters := s.state().keyCounts.Load(); counters != nil {
 		return counters.Load()
 	}
-	return partition.KeyCounts{}
+	return keydedup.Counts{}
 }

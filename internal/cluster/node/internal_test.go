@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
@@ -37,12 +38,12 @@ func TestKeyLookupsWaitForNoOtherJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, hung := &keyHost{keys: new(keyWork)}, make(chan struct{})
 		h.keys.init(1<<20, memlimit.Plan{}, nil)
-		for _, kind := range []partition.KeyJob{partition.KeyMerge, partition.KeyFlush, partition.KeyRewrite, partition.KeyLookup} {
+		for _, kind := range []keydedup.Job{keydedup.JobMerge, keydedup.JobFlush, keydedup.JobRewrite, keydedup.JobLookup} {
 			for range 100 {
 				h.RunKeyJob(kind, func() { <-hung })
 			}
 		}
-		h.RunKeyJob(partition.KeyLookup, func() { close(hung) }) // or else the test deadlocks
+		h.RunKeyJob(keydedup.JobLookup, func() { close(hung) }) // or else the test deadlocks
 		h.keys.close()
 	})
 }

@@ -7,11 +7,12 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/keycalls"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-// topicHost implements partition.TopicHost.
+// topicHost implements keydedup.TopicHost.
 type topicHost struct {
 	id      metadata.PartitionID
 	calls   *keycalls.Router
@@ -19,19 +20,19 @@ type topicHost struct {
 	running context.Context
 }
 
-// Partition implements partition.TopicHost.
+// Partition implements keydedup.TopicHost.
 func (h *topicHost) Partition() int32 { return h.id.Partition }
 
-// After implements partition.TopicHost.
+// After implements keydedup.TopicHost.
 func (h *topicHost) After(d time.Duration, f func()) { afterFunc(d, f) }
 
-// QueryKeys implements partition.TopicHost.
+// QueryKeys implements keydedup.TopicHost.
 func (h *topicHost) QueryKeys(q keyround.Query, to []int32, done func([]keyround.Reply)) {
 	h.calls.Query(h.id.Topic, q, to, done)
 }
 
-// WriteConflicts implements partition.TopicHost.
-func (h *topicHost) WriteConflicts(c partition.Conflicts, done func(error)) {
+// WriteConflicts implements keydedup.TopicHost.
+func (h *topicHost) WriteConflicts(c keydedup.Conflicts, done func(error)) {
 	h.letters.WriteConflicts(h.running, h.id, c, done)
 }
 

@@ -19,8 +19,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
-	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
@@ -46,7 +46,7 @@ var errNoRoomToMerge = errors.New("too little disk space to merge key runs")
 // keyWork is what the partitions with idempotency keys share on a node.
 type keyWork struct {
 	budget  *keyindex.Budget
-	queues  [partition.KeyMerge + 1]workqueue.Queue // by partition.KeyJob
+	queues  [keydedup.JobMerge + 1]workqueue.Queue // by keydedup.Job
 	codecs  keyrules.Codecs
 	counts  localreplicas.KeyCounters
 	calls   *keycalls.Router // set before any replica is opened
@@ -55,15 +55,15 @@ type keyWork struct {
 
 func (w *keyWork) init(memoryBytes int64, plan memlimit.Plan, large record.SharedDecompressor) {
 	w.budget, w.codecs.DecompressLarge = keyindex.NewBudget(memoryBytes), large
-	w.queues[partition.KeyLookup].Limit = keyLookupsMax
-	w.queues[partition.KeyInquiry].Limit = keyLookupsMax
-	w.queues[partition.KeyRewrite].Limit = max(plan.Decompressors(runtime.GOMAXPROCS(0)), 2) // each holds an uncompressed batch
-	w.queues[partition.KeyCompare].Limit = 2 * w.queues[partition.KeyRewrite].Limit          // most only read
-	w.queues[partition.KeyResend].Limit = 1
-	w.queues[partition.KeyDigest].Limit = 2
-	w.queues[partition.KeyLearn].Limit = 1
-	w.queues[partition.KeyFlush].Limit = keyFlushesMax
-	w.queues[partition.KeyMerge].Limit = keyMergesMax
+	w.queues[keydedup.JobLookup].Limit = keyLookupsMax
+	w.queues[keydedup.JobInquiry].Limit = keyLookupsMax
+	w.queues[keydedup.JobRewrite].Limit = max(plan.Decompressors(runtime.GOMAXPROCS(0)), 2) // each holds an uncompressed batch
+	w.queues[keydedup.JobCompare].Limit = 2 * w.queues[keydedup.JobRewrite].Limit           // most only read
+	w.queues[keydedup.JobResend].Limit = 1
+	w.queues[keydedup.JobDigest].Limit = 2
+	w.queues[keydedup.JobLearn].Limit = 1
+	w.queues[keydedup.JobFlush].Limit = keyFlushesMax
+	w.queues[keydedup.JobMerge].Limit = keyMergesMax
 }
 
 // close ends the calls of the closed replicas, and waits for their jobs, which end at their next step.
@@ -76,7 +76,7 @@ func (w *keyWork) close() {
 	}
 }
 
-// keyHost implements partition.KeyHost.
+// keyHost implements keydedup.Host.
 type keyHost struct {
 	slot     localreplicas.Slot
 	keys     *keyWork
@@ -88,16 +88,16 @@ type keyHost struct {
 	running  context.Context
 }
 
-// RunKeyJob implements partition.KeyHost.
-func (h *keyHost) RunKeyJob(kind partition.KeyJob, job func()) { h.keys.queues[kind].Add(job) }
+// RunKeyJob implements keydedup.Host.
+func (h *keyHost) RunKeyJob(kind keydedup.Job, job func()) { h.keys.queues[kind].Add(job) }
 
-// KeyBudget implements partition.KeyHost.
+// KeyBudget implements keydedup.Host.
 func (h *keyHost) KeyBudget() *keyindex.Budget { return h.keys.budget }
 
-// KeyCodecs implements partition.KeyHost.
+// KeyCodecs implements keydedup.Host.
 func (h *keyHost) KeyCodecs() *keyrules.Codecs { return &h.keys.codecs }
 
-// NewKeySecret implements partition.KeyHost. It prefers the topic's secret. Without randomness the
+// NewKeySecret implements keydedup.Host. It prefers the topic's secret. Without randomness the
 // node cannot go on.
 func (h *keyHost) NewKeySecret() (s keyrules.Secret) {
 	if t, ok := h.metadata.View().ByID(h.slot.ID().Topic); ok {
@@ -112,7 +112,7 @@ func (h *keyHost) NewKeySecret() (s keyrules.Secret) {
 	return s
 }
 
-// KeyMergePause implements partition.KeyHost. A merge rests and claims disk space like a cleaner
+// KeyMergePause implements keydedup.Host. A merge rests and claims disk space like a cleaner
 // pass, but ignores the cleaner's settings: lookups get slower while runs pile up.
 func (h *keyHost) KeyMergePause() func() error {
 	room, task := cleaning.NewRoom(h.space), h.pacer.Start(h.running)
@@ -137,13 +137,13 @@ func (n *Node) maintainKeys() {
 	}
 }
 
-// ReplicatesKeyCounts implements partition.KeyHost.
+// ReplicatesKeyCounts implements keydedup.Host.
 func (h *keyHost) ReplicatesKeyCounts() bool { return h.metadata.View().Version() >= metadata.Version3 }
 
-// HashesPayloads implements partition.KeyHost.
+// HashesPayloads implements keydedup.Host.
 func (h *keyHost) HashesPayloads() bool { return h.metadata.View().Version() >= metadata.Version4 }
 
-// DigestKind implements partition.KeyHost.
+// DigestKind implements keydedup.Host.
 func (h *keyHost) DigestKind() keyrules.DigestKind {
 	if h.metadata.View().Version() < metadata.Version5 {
 		return keyrules.DigestOfPayloads
@@ -151,11 +151,11 @@ func (h *keyHost) DigestKind() keyrules.DigestKind {
 	return keyrules.DigestOfKeys
 }
 
-// LearnsKeys implements partition.KeyHost.
+// LearnsKeys implements keydedup.Host.
 func (h *keyHost) LearnsKeys() bool { return h.metadata.View().Version() >= metadata.Version5 }
 
-// CountKeys implements partition.KeyHost.
-func (h *keyHost) CountKeys(counts partition.KeyCounts) {
+// CountKeys implements keydedup.Host.
+func (h *keyHost) CountKeys(counts keydedup.Counts) {
 	h.slot.CountKeys(counts)
 	if t, ok := h.metadata.View().ByID(h.slot.ID().Topic); ok {
 		if t.Internal() { // stored conflicts are counted for their own topics
@@ -170,17 +170,17 @@ func (h *keyHost) CountKeys(counts partition.KeyCounts) {
 }
 
 // KeyCounts returns what this node has counted as the leader of a partition since it started.
-func (n *Node) KeyCounts(topic [16]byte, index int32) partition.KeyCounts {
+func (n *Node) KeyCounts(topic [16]byte, index int32) keydedup.Counts {
 	if slot, ok := n.localReplicas.Find(topic, index); ok {
 		return slot.KeyCounts()
 	}
-	return partition.KeyCounts{}
+	return keydedup.Counts{}
 }
 
 // KeyStats describes the idempotency keys on a node.
 type KeyStats struct {
 	// Counts sums Node.KeyCounts, including deleted topics, but not the conflicts of `oncemq verify`.
-	Counts partition.KeyCounts
+	Counts keydedup.Counts
 	Index  keyindex.Stats
 	// DiskBytes is the size of the key runs of all replicas.
 	DiskBytes int64

@@ -8,14 +8,14 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 )
 
 func (n *Node) newDeadLetters() *deadletter.Service {
 	return deadletter.New(deadletter.Config{
 		Node:          n,
 		Hub:           n.cfg.Calls,
-		Decompression: &n.keys.queues[partition.KeyRewrite],
+		Decompression: &n.keys.queues[keydedup.JobRewrite],
 		Codecs:        &n.keys.codecs,
 		Memory:        n.cfg.Memory,
 	})

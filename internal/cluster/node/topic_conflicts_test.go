@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -124,13 +125,13 @@ func TestRejectedConflictsAreKeptFromClusterVersion6(t *testing.T) {
 			Settings: map[string]string{"dedup.by": "key", "dedup.conflict": "reject"}})
 		c.retry("a=1")
 
-		c.want(partition.ErrKeyConflict, "a=2")
+		c.want(keydedup.ErrKeyConflict, "a=2")
 		if c.Node(1).Topics().ConflictsTopic() != nil {
 			t.Fatal("a rejected conflict is kept at cluster version 5")
 		}
 
 		nodetest.MustSucceed(t, c.Node(1).FinalizeTo(t.Context(), metadata.Version6, nil))
-		c.want(partition.ErrKeyConflict, "a=2")
+		c.want(keydedup.ErrKeyConflict, "a=2")
 		c.receiver = c.Leader(c.Node(1).Topics().ConflictsTopic(), deadletter.ConflictsPartition(c.topic.ID))
 		c.wantConflicts(1)
 	})
@@ -164,10 +165,10 @@ func TestUnavailableConflictsTopicHoldsUpOnlyConflicts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withConflictCluster(t, tc.replication, func(t *testing.T, c *conflictCluster) {
 				repair := tc.fault(c)
-				c.want(partition.ErrConflictsUnwritten, "a=2", "b=1")
+				c.want(keydedup.ErrConflictsUnwritten, "a=2", "b=1")
 				nodetest.Advance(time.Second)
 				start := time.Now()
-				c.want(partition.ErrConflictsUnwritten, "a=2", "b=1")
+				c.want(keydedup.ErrConflictsUnwritten, "a=2", "b=1")
 				c.want(nil, "a=1", "c=1")
 				if took, held := time.Since(start), c.source().Status().KeysHeld; took > 100*time.Millisecond || held != 2 {
 					t.Errorf("during the fault: %d keys after %v, want 2 at once", held, took)

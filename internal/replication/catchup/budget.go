@@ -41,8 +41,8 @@ const (
 
 // BulkPeers carries catch-up traffic, so that it neither delays nor displaces other messages.
 type BulkPeers interface {
-	// SendBulk is like raftgroup.Peers.Send. Its messages are delivered in order and after the appends that
-	// were passed to Send earlier, but later appends may overtake them.
+	// SendBulk is like raftgroup.Peers.Send. Its messages are delivered in order and after the
+	// appends that were passed to Send earlier, but later appends may overtake them.
 	SendBulk(group raftid.Group, messages []*pb.Message)
 	// BulkBytes returns the bytes passed to SendBulk that are still queued for a node.
 	BulkBytes(node uint32) int
@@ -102,7 +102,8 @@ type claim struct {
 
 	bytes    int
 	deadline time.Time
-	// readUntil is the time until which a granted claim counts as being read, unless its read has ended.
+	// readUntil is the time until which a granted claim counts as being read, unless its read has
+	// ended.
 	readUntil time.Time
 
 	sent bool // for SentRounds; the owner's loop sets it without the lock
@@ -128,8 +129,8 @@ func NewDefaultBudget() *Budget { return newBudget(nil, DefaultWindow) }
 // Window returns the bytes that may be in flight to one peer.
 func (b *Budget) Window() int { return b.window }
 
-// SetStep limits the rounds that are being read for one peer to the bytes that step returns, which is
-// meant to be pacing.Pacer.WriteStep. Call it before the budget is used.
+// SetStep limits the rounds that are being read for one peer to the bytes that step returns, which
+// is meant to be pacing.Pacer.WriteStep. Call it before the budget is used.
 //
 // Eight rounds that are read at once fill the disk's queue and occupy as many CPUs, and then arrive
 // together. One after another they deliver about as much. A read starts as soon as the last one has
@@ -315,8 +316,8 @@ func (b *Budget) hasRoom(p *peerBudget) bool {
 }
 
 // stepHasRoom reports whether another round may be read beside those that are being read. Each is
-// taken to be as large as the last, so that many small partitions are still read in parallel. A read
-// counts only for pollInterval, because it or its loop may hang.
+// taken to be as large as the last, so that many small partitions are still read in parallel. A
+// read counts only for pollInterval, because it or its loop may hang.
 func (b *Budget) stepHasRoom(now time.Time, p *peerBudget) bool {
 	var reading int64
 	for _, c := range p.active {

@@ -193,8 +193,8 @@ func (s *Sender) nextRound(t *fileTransfer) []byte {
 	return fileNote{round: t.round}.encode()
 }
 
-// TakeResponse handles a MsgAppResp of a file transfer, which Raft must not see, and reports whether
-// m is one.
+// TakeResponse handles a MsgAppResp of a file transfer, which Raft must not see, and reports
+// whether m is one.
 func (s *Sender) TakeResponse(now time.Time, m *pb.Message) bool {
 	want, noted := parseFileNote(m)
 	if noted {

@@ -247,9 +247,9 @@ func (s sentAppend) covers(now time.Time, m *pb.Message) bool {
 	return s.term == m.GetTerm() && s.index == m.GetIndex() && now.Before(s.until)
 }
 
-// IsDuplicateAppend reports whether a MsgApp of Raft repeats one that is still in flight and must be
-// dropped. Otherwise it records m as in flight for a limited time, so that a silently lost append
-// is resent.
+// IsDuplicateAppend reports whether a MsgApp of Raft repeats one that is still in flight and must
+// be dropped. Otherwise it records m as in flight for a limited time, so that a silently lost
+// append is resent.
 func (v *Follower) IsDuplicateAppend(now time.Time, m *pb.Message) bool {
 	// A follower that is behind would get an empty append for every proposal.
 	if len(m.GetEntries()) == 0 {
@@ -276,7 +276,8 @@ func (v *Follower) IsDuplicateAppend(now time.Time, m *pb.Message) bool {
 	return false
 }
 
-// ForgetSent records that Raft's last append is not in flight, so that the next one is no duplicate.
+// ForgetSent records that Raft's last append is not in flight, so that the next one is no
+// duplicate.
 func (v *Follower) ForgetSent() { v.sent = sentAppend{} }
 
 // Unreachable records that messages to a follower were dropped.

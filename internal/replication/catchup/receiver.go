@@ -92,8 +92,8 @@ func (r *Receiver) Hold(now time.Time, m *pb.Message, b snapshot.Snapshot) {
 	}
 }
 
-// TakeAppend handles a MsgApp with a file part or the leader's question, and reports whether Raft is
-// not to see m.
+// TakeAppend handles a MsgApp with a file part or the leader's question, and reports whether Raft
+// is not to see m.
 func (r *Receiver) TakeAppend(now time.Time, m *pb.Message) bool {
 	note, noted := parseFileNote(m)
 	if !noted {
@@ -119,8 +119,8 @@ func (r *Receiver) TakeAppend(now time.Time, m *pb.Message) bool {
 	return true
 }
 
-// Advance takes the next step of a download. Raft must have no output left. It reports whether there
-// may be some now. complete, if not nil, is the MsgSnap that Raft must now see.
+// Advance takes the next step of a download. Raft must have no output left. It reports whether
+// there may be some now. complete, if not nil, is the MsgSnap that Raft must now see.
 func (r *Receiver) Advance(now time.Time) (complete *pb.Message, acted bool) {
 	d := r.download
 	if d == nil {

@@ -68,7 +68,8 @@ type Leader interface {
 	Follower(id uint64) *Follower
 	// FullFollower reports whether a follower's disk is full, and the last entry that it takes anyway.
 	FullFollower(id uint64) (needed raftid.Index, full bool)
-	// WritesDependOn reports whether writes wait for a follower, or are rejected until it has caught up.
+	// WritesDependOn reports whether writes wait for a follower, or are rejected until it has caught
+	// up.
 	WritesDependOn(now time.Time, id uint64) bool
 	// Repairs reports whether the learners restore lost replicas, and so go before those of a move.
 	Repairs() bool

@@ -215,7 +215,8 @@ func (s *Sender) beginRound(now time.Time, v *Follower, least int, read func(lim
 		return
 	}
 
-	// A window with room for only one round of full size would also have only one small round in flight.
+	// A window with room for only one round of full size would also have only one small round in
+	// flight.
 	fullSize := urgent || s.cfg.Budget.window-v.windowCut < 2*roundBytes
 	v.reading, limit = true, min(max(min(limit, v.throttled.grant.bytes), least), s.cfg.Budget.roundLimit(fullSize))
 	budget, clock, claim, id := s.cfg.Budget, s.cfg.Clock, v.claim, v.ID

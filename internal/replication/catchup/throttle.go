@@ -211,8 +211,9 @@ func (s *Sender) grantRound(now time.Time, v *Follower) (ok bool) {
 	return ok
 }
 
-// needsSlot reports whether a follower counts toward maxLearners. A learner that waits for disk space
-// does not, or it would hold up the copies that fit. It is sent only snapshots, which may free space.
+// needsSlot reports whether a follower counts toward maxLearners. A learner that waits for disk
+// space does not, or it would hold up the copies that fit. It is sent only snapshots, which may
+// free space.
 func (s *Sender) needsSlot(v *Follower) bool {
 	_, full := s.leader.FullFollower(v.ID)
 	return v.Learner && !full

@@ -1,5 +1,5 @@
 // Package keyround holds the rules by which the partitions of a topic with dedup.scope=topic agree
-// on which of them stores a new idempotency key. The package is pure, and package partition runs it.
+// on which of them stores a new idempotency key. The package is pure, and package keydedup runs it.
 //
 // # A round
 //

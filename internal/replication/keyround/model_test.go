@@ -8,8 +8,8 @@ import (
 )
 
 // This file models a topic whose partitions all get batches with the same key. Intents and replies
-// go through a real Round and real Meetings. The rest follows keyask.go, keydecide.go and
-// keyreply.go of package partition, but has no clock: producers retry forever, a leader learns of
+// go through a real Round and real Meetings. The rest follows ask.go, decide.go and
+// reply.go of package keydedup, but has no clock: producers retry forever, a leader learns of
 // new settings at any time, and a deposed leader can stay unaware for as long as it likes.
 
 const maxPartitions = 3

@@ -41,7 +41,7 @@ func (sm *stateMachine) Apply(now time.Time, e *pb.Entry) error {
 // applyEntry changes the committed state, in the same way on every replica.
 func (sm *stateMachine) applyEntry(now time.Time, e *pb.Entry) error {
 	c, isCommand := raftlog.DecodeCommand(e.GetData())
-	frame, hasKeys := sm.takeKeysFrame(e)
+	frame, hasKeys := sm.keys.TakeFrame(raftid.Index(e.GetIndex()))
 
 	switch {
 	case !isCommand && !hasKeys:
@@ -106,7 +106,7 @@ func (sm *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.K
 	sm.appendTimes.latest = now
 
 	if frame != nil {
-		sm.addKeys(*frame, h)
+		sm.keys.ApplyBatch(*frame, h, sm.table.Clock())
 	}
 	return nil
 }
@@ -131,7 +131,7 @@ func (sm *stateMachine) onApplied(f *inFlight) {
 	if f.isBatch() && leads {
 		sm.pending.Applied(f.id)
 		if f.keyed != nil {
-			sm.keys.removeFromHead(f)
+			sm.keys.RemovePending(f.keyed, f.next)
 		}
 	}
 }

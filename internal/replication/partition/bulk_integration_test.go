@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -76,7 +77,7 @@ func TestCommittedEntriesSpanningSeveralReadysAreApplied(t *testing.T) {
 func TestHungLoopHoldsLimitedInquiries(t *testing.T) {
 	c, l := topicCluster(t, nil)
 	large, ended := keyround.Query{Keys: [][]byte{make([]byte, keyround.QueryBytesMax)}}, 0
-	for range maxInquiryBytes/keyround.QueryBytesMax + 1 { // the loop runs only in c.run
+	for range keydedup.MaxInquiryBytes/keyround.QueryBytesMax + 1 { // the loop runs only in c.run
 		l.p.CheckKeys(large, func(keyround.Reply) { ended++ })
 	}
 	if ended == 0 {
@@ -89,16 +90,16 @@ func TestHungLoopHoldsLimitedInquiries(t *testing.T) {
 func TestHungSearchHoldsProbesAndLimitedMemory(t *testing.T) {
 	c, l := topicCluster(t, nil)
 	l.send(numbered(0, 40)) // so that a is in a run
-	l.keyJobsHeld[KeyInquiry] = true
+	l.keyJobsHeld[keydedup.JobInquiry] = true
 	reply, probe := l.check(0, "a"), l.check(0, "")
 	wantReply(t, probe, "waiting")
 	wantAck(t, l.send("a=1"), 0, 1)
 	large := keyround.Query{Keys: [][]byte{make([]byte, keyround.QueryBytesMax)}}
-	for range maxInquiryBytes / keyround.QueryBytesMax {
+	for range keydedup.MaxInquiryBytes / keyround.QueryBytesMax {
 		l.p.CheckKeys(large, func(keyround.Reply) {})
 	}
 	wantReply(t, l.check(0, "b"), "failed")
-	l.keyJobsHeld[KeyInquiry] = false
+	l.keyJobsHeld[keydedup.JobInquiry] = false
 	c.Run()
 	wantReply(t, reply, "ok a:0")
 	wantReply(t, probe, "ok")

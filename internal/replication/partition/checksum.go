@@ -22,7 +22,7 @@ type ChecksumComparison struct {
 // at this log position. A replica whose own differs avoids leadership until a later one matches.
 func (sm *stateMachine) stageChecksum() {
 	if sm.raft.IsReplicated() {
-		sum := sm.pending.Checksum() + sm.pendingKeys().Checksum() + sm.txns.pending.Checksum() +
+		sum := sm.pending.Checksum() + sm.keys.Pending().Checksum() + sm.txns.pending.Checksum() +
 			sm.shares.pending.Checksum()
 		sm.stageCommand(checksumCommand{sum: sum})
 	}
@@ -53,7 +53,7 @@ func (c checksumCommand) apply(sm *stateMachine, now time.Time) error {
 		return nil
 	}
 
-	own := sm.table.Checksum() + sm.appliedKeys().Checksum() + sm.txns.applied.Checksum() +
+	own := sm.table.Checksum() + sm.keys.Applied().Checksum() + sm.txns.applied.Checksum() +
 		sm.shares.applied.Checksum()
 	if own != c.sum && !sm.raft.Diverged() {
 		sm.logger.Error("producer state checksum mismatch; replica will avoid leadership",

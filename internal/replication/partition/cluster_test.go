@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
@@ -37,8 +38,8 @@ type clusterNode struct {
 	p   *Replica
 	led []raftgroup.Leadership
 	// keyJobs holds the waiting job of each kind, which does not run while the kind is held.
-	keyJobs     [KeyMerge + 1]func()
-	keyJobsHeld [KeyMerge + 1]bool
+	keyJobs     [keydedup.JobMerge + 1]func()
+	keyJobsHeld [keydedup.JobMerge + 1]bool
 }
 
 // newCluster starts a cluster, which must settle at the end of the test. change may be nil.

@@ -8,6 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -75,7 +76,7 @@ func (sm *stateMachine) startDigestJob(below batch.Offset, missing []batch.Ident
 
 	sm.digestJob.running = true
 	r, term, keys := sm.replica, sm.raft.Term(), sm.settings.Keys
-	sm.host.RunKeyJob(KeyDigest, func() {
+	sm.host.RunKeyJob(keydedup.JobDigest, func() {
 		list := make([]dedupe.BatchDigest, len(missing))
 		var failure error
 		for i, id := range missing {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -125,12 +126,12 @@ func TestExpiredOriginalIsComparedAfterARestart(t *testing.T) {
 func TestComparisonIsRepeatedWithANewDigest(t *testing.T) {
 	c, l := rejectingCluster(t)
 	l.stored(recordsOf(7, 0, "a=1"))
-	l.keyJobsHeld[KeyCompare] = true
+	l.keyJobsHeld[keydedup.JobCompare] = true
 	other := l.submit(recordsOf(7, 0, "a=2"), -1)
 	c.expect(l.deleteAll(), 1, nil)
 	l.wantGone(0)
 
-	l.keyJobsHeld[KeyCompare] = false
+	l.keyJobsHeld[keydedup.JobCompare] = false
 	c.expect(other, -1, ErrSequenceReused)
 }
 
@@ -138,7 +139,7 @@ func TestDeletionWaitsForItsDigests(t *testing.T) {
 	c, l := rejectingCluster(t)
 	l.stored(recordsOf(7, 0, "a=1"))
 	l.stored(recordsOf(8, 0, "b=1"))
-	l.keyJobsHeld[KeyDigest] = true
+	l.keyJobsHeld[keydedup.JobDigest] = true
 	deleted := l.deleteAll()
 
 	// Writes go on meanwhile, and push the batch of producer 8 out of its window.
@@ -146,7 +147,7 @@ func TestDeletionWaitsForItsDigests(t *testing.T) {
 		l.stored(recordsOf(8, sequence+1, "b=1"))
 	}
 	wantWaiting(t, deleted)
-	l.keyJobsHeld[KeyDigest] = false
+	l.keyJobsHeld[keydedup.JobDigest] = false
 	c.expect(deleted, 2, nil)
 	if n := l.p.sm.table.DigestedProducers(); n != 1 {
 		t.Errorf("%d producers have digests, want 1", n)
@@ -157,12 +158,12 @@ func TestDeletionWaitsForItsDigests(t *testing.T) {
 func TestDuplicatesDoNotDelayADeletion(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.produce(recordsOf(7, 0, "a=1")), 0, 0)
-	l.keyJobsHeld[KeyDigest] = true
+	l.keyJobsHeld[keydedup.JobDigest] = true
 	deleted := l.deleteAll()
 	wantAck(t, l.produce(recordsOf(7, 1, "a=1")), 0, 1)
 
-	job := l.keyJobs[KeyDigest]
-	l.keyJobs[KeyDigest] = nil
+	job := l.keyJobs[keydedup.JobDigest]
+	l.keyJobs[keydedup.JobDigest] = nil
 	job()
 	c.expect(deleted, 1, nil)
 }
@@ -170,11 +171,11 @@ func TestDuplicatesDoNotDelayADeletion(t *testing.T) {
 func TestDeposedLeaderProposesNoDigests(t *testing.T) {
 	c, l := rejectingCluster(t)
 	l.stored(recordsOf(7, 0, "a=1"))
-	l.keyJobsHeld[KeyDigest] = true
+	l.keyJobsHeld[keydedup.JobDigest] = true
 	deleted := l.deleteAll()
 	next, _ := c.others(l)
 	l.TransferTo(next.Node)
-	l.keyJobsHeld[KeyDigest] = false
+	l.keyJobsHeld[keydedup.JobDigest] = false
 	if c.Until("the deletion to end", deleted.ended); deleted.ack.Err == nil {
 		t.Fatal("the deletion has succeeded without its digests")
 	}

@@ -6,8 +6,8 @@
 // state is computed from that log alone: any replica that has a batch also recognizes its retry.
 //
 // Replica is the concurrent API. Behind it, stateMachine runs on the loop goroutine of package
-// raftgroup, and has no clock or goroutine of its own. The rules that it applies are in packages
-// dedupe (sequences) and keyrules (idempotency keys).
+// raftgroup, and has no clock or goroutine of its own. The rules for sequences are in package
+// dedupe, and package keydedup runs the idempotency keys.
 //
 // # The path of a batch
 //

@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
@@ -39,14 +40,16 @@ func FuzzApply(f *testing.F) {
 	f.Add(keyrules.AppendKeys(raftlog.EncodeCommand(seglog.KindKeys, nil), h, make([]keyrules.Key, 1), keyrules.Counts{Stored: 1}, keyrules.Digest{}), keyed)
 	f.Add(keyed, keyrules.Duplicates{Identity: batch.Identity{ID: 8}}.AppendTo(raftlog.EncodeCommand(seglog.KindDuplicates, nil)))
 	f.Add(keyed, raftlog.EncodeCommand(seglog.KindKeySettings, enable.AppendTo(nil)))
-	duplicates := keyrules.Duplicates{Identity: batch.Identity{ID: 8}, Response: NoOffset, Counts: keyrules.Counts{Duplicate: 1}}
+	duplicates := keyrules.Duplicates{Identity: batch.Identity{ID: 8}, Response: keydedup.NoOffset, Counts: keyrules.Counts{Duplicate: 1}}
 	f.Add(duplicates.AppendTo(raftlog.EncodeCommand(seglog.KindDuplicates, nil)), keyed)
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		table := dedupe.New(dedupe.RulesVersion, 0)
 		p := &stateMachine{raft: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), settings: testSettings()}
 		runs := prefix.New(prefix.Config{FS: memfs.New()}).Keys()
-		p.keys = &keyState{logKeys: logKeys{applied: withChange(nil, enable), index: keyindex.Open(runs, keyindex.NewBudget(1<<20), keyindex.Options{})}}
-		defer p.closeKeys()
+		open := func() *keyindex.Index { return keyindex.Open(runs, keyindex.NewBudget(1<<20), keyindex.Options{}) }
+		p.keys = keydedup.New(keydedup.Config{Raft: p.raft, OpenIndex: open}, nil)
+		p.keys.ApplyChange(enable)
+		defer p.keys.Close()
 		for k, data := range [][]byte{first, second} {
 			if _, isCommand := raftlog.DecodeCommand(data); !isCommand {
 				if data = storedHeader(data, p.highWatermark); data == nil {
@@ -67,7 +70,7 @@ func FuzzApply(f *testing.F) {
 				t.Fatalf("log start %d, high watermark %d", p.logStart, p.highWatermark)
 			}
 			_, tableErr := dedupe.Parse(table.AppendTo(nil))
-			_, keysErr := keyrules.ParseState(p.keys.applied.AppendTo(nil))
+			_, keysErr := keyrules.ParseState(p.keys.Applied().AppendTo(nil))
 			if err := errors.Join(table.Check(), tableErr, keysErr); err != nil {
 				t.Fatal(err)
 			}

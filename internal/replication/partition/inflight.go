@@ -8,6 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 )
 
 // inFlightQueue holds this leader's staged and proposed entries, in log order, until their
@@ -48,7 +49,7 @@ type inFlight struct {
 	command   command
 	keysFrame bool
 	// keyed is set for a batch with a keys frame, and for a duplicates frame.
-	keyed *keyedBatch
+	keyed *keydedup.Proposal
 	// marker is set for a batch that ends a transaction.
 	marker *txn.Marker
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -31,7 +32,7 @@ type testTopic struct {
 	last      keyround.Query       // the latest one with keys
 	asked     []string             // the keys of each query that has some
 	probes    int                  // the queries without keys
-	conflicts []Conflicts
+	conflicts []keydedup.Conflicts
 	// conflictsErr is the result of writing conflicts, and of their probes unless probesPass is
 	// set.
 	conflictsErr error
@@ -78,7 +79,7 @@ func (h *testTopic) QueryKeys(q keyround.Query, to []int32, done func([]keyround
 	h.respond(func() { done(replies) })
 }
 
-func (h *testTopic) WriteConflicts(c Conflicts, done func(error)) {
+func (h *testTopic) WriteConflicts(c keydedup.Conflicts, done func(error)) {
 	if len(c.Deltas) > 0 && h.conflictsErr == nil {
 		h.conflicts = append(h.conflicts, c)
 	}
@@ -148,9 +149,9 @@ func TestOneRoundAsksForTheNewKeysOfAllQueuedBatches(t *testing.T) {
 	c.Until("the responses", duplicates.ended)
 	wantAck(t, first.ack, 1, 0)
 	wantAck(t, mixed.ack, 2, 3)
-	wantAck(t, duplicates.ack, NoOffset, 3)
+	wantAck(t, duplicates.ack, keydedup.NoOffset, 3)
 	l.wantAsked("[b]", "[c x]")
-	wantAck(t, l.send("x=1"), NoOffset, 1)
+	wantAck(t, l.send("x=1"), keydedup.NoOffset, 1)
 }
 
 func TestLeadersMeetOnceForEachPairOfTerms(t *testing.T) {
@@ -212,8 +213,8 @@ func TestQueriesOfClusterVersion3AreAllConfirmed(t *testing.T) {
 func TestConflictNeedsEveryHolderToDiffer(t *testing.T) {
 	_, l := topicCluster(t, func(s *Settings) { s.Keys.Conflict = keyrules.ConflictReject })
 	l.findings[2]["x"] = l.storedAt7("x=2")
-	wantAck(t, l.send("x=2 x=1"), NoOffset, 2)
-	if err := l.send("x=3").Err; !errors.Is(err, ErrKeyConflict) || !strings.Contains(err.Error(), "offset 7 of partition 0") {
+	wantAck(t, l.send("x=2 x=1"), keydedup.NoOffset, 2)
+	if err := l.send("x=3").Err; !errors.Is(err, keydedup.ErrKeyConflict) || !strings.Contains(err.Error(), "offset 7 of partition 0") {
 		t.Errorf("error = %v, want a conflict that names the original", err)
 	}
 }
@@ -225,9 +226,9 @@ func TestSilentPartitionStopsOnlyNewKeysAndOnlyWhileItIsSilent(t *testing.T) {
 	c.Advance(keyround.Timeout - 100*time.Millisecond)
 	wantWaiting(t, p)
 	c.Advance(200 * time.Millisecond)
-	wantAckError(t, p, ErrKeysUnchecked)
-	wantAckError(t, l.begin("c=1"), ErrKeysUnchecked)
-	wantAck(t, l.send("a=1 x=1"), NoOffset, 2)
+	wantAckError(t, p, keydedup.ErrKeysUnchecked)
+	wantAckError(t, l.begin("c=1"), keydedup.ErrKeysUnchecked)
+	wantAck(t, l.send("a=1 x=1"), keydedup.NoOffset, 2)
 	l.silent[2] = false
 	c.Advance(probeInterval)
 	wantAck(t, l.send("b=1"), 1, 0)
@@ -263,8 +264,8 @@ func TestReplyEndsAFailureWhileTheProbeHangs(t *testing.T) {
 	p := l.begin("b=1")
 	l.silent[0] = false
 	c.Until("the response", p.ended)
-	wantAckError(t, p, ErrKeysUnchecked)
-	wantAck(t, l.send("x=1"), NoOffset, 1)
+	wantAckError(t, p, keydedup.ErrKeysUnchecked)
+	wantAck(t, l.send("x=1"), keydedup.NoOffset, 1)
 	l.probesHang, l.silent = false, nil
 	l.endProbe()
 	c.Advance(2 * probeInterval)
@@ -276,38 +277,38 @@ func TestKeyThatStaysBusyFailsOnlyItsBatch(t *testing.T) {
 	l.findings[2]["b"] = keyround.Finding{State: keyround.Busy}
 	stuck, behind := l.begin("b=1"), l.begin("c=1")
 	c.Until("the responses", behind.ended)
-	wantAckError(t, stuck, ErrKeysUnchecked)
+	wantAckError(t, stuck, keydedup.ErrKeysUnchecked)
 	wantAck(t, behind.ack, 1, 0)
 }
 
 func TestConflictIsRejectedOnlyAfterItsCopyIsCommitted(t *testing.T) {
 	c, l := topicCluster(t, rejectConflicts)
-	l.conflictsErr = ErrKeysBehind
+	l.conflictsErr = keydedup.ErrKeysBehind
 	failed := l.begin("a=2")
 	c.Until("the response", failed.ended)
-	wantAckError(t, failed, ErrConflictsUnwritten)
+	wantAckError(t, failed, keydedup.ErrConflictsUnwritten)
 
 	l.conflictsErr = nil
 	c.Advance(2 * probeInterval)
-	if err := l.send("a=2").Err; !errors.Is(err, ErrKeyConflict) || len(l.conflicts) != 1 || !l.conflicts[0].Rejected {
+	if err := l.send("a=2").Err; !errors.Is(err, keydedup.ErrKeyConflict) || len(l.conflicts) != 1 || !l.conflicts[0].Rejected {
 		t.Errorf("error = %v and copies = %+v, want a rejection with one marked copy", err, l.conflicts)
 	}
 }
 
 func TestQueuedBatchesThatFailShareOneTimeout(t *testing.T) {
 	c, l := topicCluster(t, func(s *Settings) { s.Keys.Conflict = keyrules.ConflictDeadLetter })
-	l.conflictsErr, l.probesPass = ErrKeysBehind, true
+	l.conflictsErr, l.probesPass = keydedup.ErrKeysBehind, true
 	first, second, behind := l.begin("a=2"), l.begin("a=3"), l.begin("b=1")
 	c.Advance(keyround.Timeout + 200*time.Millisecond)
-	wantAckError(t, first, ErrConflictsUnwritten)
-	wantAckError(t, second, ErrConflictsUnwritten)
+	wantAckError(t, first, keydedup.ErrConflictsUnwritten)
+	wantAckError(t, second, keydedup.ErrConflictsUnwritten)
 	wantAck(t, behind.ack, 1, 0)
 
 	// Their retries do not wait again, until a write has succeeded.
-	wantAckError(t, l.begin("a=2"), ErrConflictsUnwritten)
+	wantAckError(t, l.begin("a=2"), keydedup.ErrConflictsUnwritten)
 	l.conflictsErr = nil
 	wantAck(t, l.send("a=2"), 0, 1)
-	l.conflictsErr = ErrKeysBehind
+	l.conflictsErr = keydedup.ErrKeysBehind
 	later := l.begin("a=3")
 	wantWaiting(t, later)
 	c.Until("the response", later.ended)
@@ -336,7 +337,7 @@ func TestRoundEndsWithTheSettingsAndTheLeadership(t *testing.T) {
 	l.check(3, "") // which writes the settings into the log
 	l.release()
 	c.Until("the response", p.ended)
-	wantAck(t, p.ack, NoOffset, 1)
+	wantAck(t, p.ack, keydedup.NoOffset, 1)
 
 	l.holding = true
 	p = l.begin("c=1")
@@ -360,8 +361,8 @@ func TestConflictsAreWrittenBeforeTheirBatch(t *testing.T) {
 	l.conflictsErr = ErrDiskFull
 	p := l.begin("a=3 c=1")
 	c.Until("the response", p.ended)
-	wantAckError(t, p, ErrConflictsUnwritten)
-	wantAckError(t, l.begin("a=4"), ErrConflictsUnwritten)
+	wantAckError(t, p, keydedup.ErrConflictsUnwritten)
+	wantAckError(t, l.begin("a=4"), keydedup.ErrConflictsUnwritten)
 	wantAck(t, l.send("c=1"), 6, 0)
 
 	l.conflictsErr = nil

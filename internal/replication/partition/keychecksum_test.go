@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -65,7 +66,7 @@ func rejectConflicts(s *Settings) { s.Keys.Conflict = keyrules.ConflictReject }
 
 func wantConflict(t *testing.T, a Ack) {
 	t.Helper()
-	if !errors.Is(a.Err, ErrKeyConflict) {
+	if !errors.Is(a.Err, keydedup.ErrKeyConflict) {
 		t.Fatalf("ack = %+v, want ErrKeyConflict", a)
 	}
 }
@@ -130,16 +131,16 @@ func TestConflictsWithRowsOfOtherPartitions(t *testing.T) {
 				"old": {State: keyround.Stored, Offset: 3, Checksum: rowOf(recordsOf(1, 0, "old=1")).CRC},
 			}}
 
-			wantAck(t, l.pay("new", 0), NoOffset, 1)
+			wantAck(t, l.pay("new", 0), keydedup.NoOffset, 1)
 			wantAck(t, l.send("a=1 old=1"), 0, 1)
 			if len(l.conflicts) != 0 {
 				t.Fatalf("%d conflict writes for duplicates, want none", len(l.conflicts))
 			}
 
 			for amount := uint32(1); amount <= 20; amount++ {
-				wantAck(t, l.pay("new", amount), NoOffset, 1)
+				wantAck(t, l.pay("new", amount), keydedup.NoOffset, 1)
 			}
-			wantAck(t, l.send("old=2"), NoOffset, 1)
+			wantAck(t, l.send("old=2"), keydedup.NoOffset, 1)
 			if len(l.conflicts) != 21 {
 				t.Fatalf("%d conflict writes for 21 conflicts", len(l.conflicts))
 			}
@@ -154,7 +155,7 @@ func TestReplyHasTheChecksumSecretOnlyFromVersion4(t *testing.T) {
 	wantAck(t, l.send("a=1"), 0, 0)
 	ask := func(key string) keyround.Reply {
 		var reply *keyround.Reply
-		query := keyround.Query{Agreement: l.p.sm.keys.pending.Settings().Agreement(), Keys: [][]byte{[]byte(key)}}
+		query := keyround.Query{Agreement: l.p.sm.keys.Pending().Settings().Agreement(), Keys: [][]byte{[]byte(key)}}
 		l.p.CheckKeys(query, func(r keyround.Reply) { reply = &r })
 		c.Until("the reply", func() bool { return reply != nil })
 		return *reply

@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 )
 
@@ -36,8 +37,8 @@ func TestProbeLimitTreatsAConflictAndADuplicateAlike(t *testing.T) {
 
 	conflict, duplicate := recordsOf(7, 0, "a=1 k=2"), recordsOf(8, 0, "b=1 k=1")
 	wrong, right := l.sendAtProbeLimit(conflict, nil), l.sendAtProbeLimit(duplicate, nil)
-	named, ok := errors.AsType[*RecordsError](wrong.Err)
-	if !ok || !errors.Is(named, ErrProbeLimit) || named.Outcomes.Of(1) != wire.OutcomeDropped || !reflect.DeepEqual(wrong, right) {
+	named, ok := errors.AsType[*keydedup.RecordsError](wrong.Err)
+	if !ok || !errors.Is(named, keydedup.ErrProbeLimit) || named.Outcomes.Of(1) != wire.OutcomeDropped || !reflect.DeepEqual(wrong, right) {
 		t.Fatalf("a conflict gets %+v and a duplicate %+v, want the same ErrProbeLimit with outcomes", wrong, right)
 	}
 

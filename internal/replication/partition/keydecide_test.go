@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -32,13 +33,13 @@ func TestBatchesWithKeysAndTheirRetries(t *testing.T) {
 		{"a=1 b=1 c=1", 0, 0, 0},
 		{"a=1 d=1 d=1 e=1 b=2", 3, 3, 3},
 		{"b=1 c=1", 8, 1, 2},
-		{"c=1 b=1", 10, NoOffset, 2},
+		{"c=1 b=1", 10, keydedup.NoOffset, 2},
 		{"=1 a=1 =1", 12, 8, 1},
 	}
 	for _, k := range cases {
 		wantAck(t, l.produce(recordsOf(7, k.first, k.records)), k.base, k.duplicates)
 	}
-	if want := (KeyCounts{Duplicates: 8, Conflicts: 1, Missing: 2}); l.keyCounts != want {
+	if want := (keydedup.Counts{Duplicates: 8, Conflicts: 1, Missing: 2}); l.keyCounts != want {
 		t.Errorf("counts = %+v, want %+v", l.keyCounts, want)
 	}
 	next, _ := c.others(l)
@@ -116,14 +117,14 @@ func TestOfflineLeaderAcknowledgesNoRetryOfDuplicates(t *testing.T) {
 func TestDuplicatesOfAnEarlierLeaderKeepTheirResponse(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.produce(recordsOf(7, 0, "a=1 b=1")), 0, 0)
-	wantAck(t, l.produce(recordsOf(7, 2, "b=1 a=1")), NoOffset, 2)
+	wantAck(t, l.produce(recordsOf(7, 2, "b=1 a=1")), keydedup.NoOffset, 2)
 	next, _ := c.others(l)
 	l.TransferTo(next.Node)
 	for first := batch.Sequence(4); first < 10; first++ {
 		wantAck(t, next.produce(recordsOf(7, first, "b=1")), 1, 1)
 	}
 	wantAck(t, next.produce(recordsOf(7, 0, "a=1 b=1")), 0, 0)
-	wantAck(t, next.produce(recordsOf(7, 2, "b=1 a=1")), NoOffset, 0)
+	wantAck(t, next.produce(recordsOf(7, 2, "b=1 a=1")), keydedup.NoOffset, 0)
 }
 
 func TestRejectionsForKeysAreConfirmedAndSpareRetries(t *testing.T) {
@@ -135,17 +136,17 @@ func TestRejectionsForKeysAreConfirmedAndSpareRetries(t *testing.T) {
 		batch []byte
 		want  error
 	}{
-		{recordsOf(8, 0, "b=1 a=2"), ErrKeyConflict},
-		{recordsOf(9, 0, "b=1 =1"), ErrKeyMissing},
+		{recordsOf(8, 0, "b=1 a=2"), keydedup.ErrKeyConflict},
+		{recordsOf(9, 0, "b=1 =1"), keydedup.ErrKeyMissing},
 		{recordsOf(10, 0, numbered(0, 5)), ErrTooLarge},
-		{batchOf(11, 0, 0, 1, []byte("no record")), ErrKeyRecords},
+		{batchOf(11, 0, 0, 1, []byte("no record")), keydedup.ErrKeyRecords},
 	}
 	for _, k := range cases {
 		if a := l.produce(k.batch); !errors.Is(a.Err, k.want) {
 			t.Fatalf("ack = %+v, want %v", a, k.want)
 		}
 	}
-	if conflict, ok := errors.AsType[*RecordsError](l.produce(cases[0].batch).Err); !ok || conflict.Deltas[0] != 1 {
+	if conflict, ok := errors.AsType[*keydedup.RecordsError](l.produce(cases[0].batch).Err); !ok || conflict.Deltas[0] != 1 {
 		t.Errorf("conflict = %+v, want one in record 1", conflict)
 	}
 	wantAck(t, l.produce(stored), 0, 0)
@@ -169,7 +170,7 @@ func TestFloodOfNewKeysEvictsOnlyOldOnes(t *testing.T) {
 	c.Skip(5 * time.Minute)
 	wantAck(t, l.send(numbered(50, 100)), 50, 0)
 	flood := recordsOf(7, 0, "k0=v "+numbered(100, 140))
-	if a := l.produce(flood); !errors.Is(a.Err, ErrTooManyKeys) {
+	if a := l.produce(flood); !errors.Is(a.Err, keydedup.ErrTooManyKeys) {
 		t.Fatalf("ack = %+v, want ErrTooManyKeys", a)
 	}
 	wantGapAfterRejection(t, l.produce(recordsOf(7, 41, "k1=v")))
@@ -363,7 +364,7 @@ func TestChecksumCoversTheKeyState(t *testing.T) {
 	c.Skip(2 * time.Minute)
 	wantAck(t, l.send("b=1"), 1, 0)
 	c.wantDiverged()
-	wrong.p.sm.keys.applied.AddKeys(wrong.p.sm.table.Clock(), 1, 2)
+	wrong.p.sm.keys.Applied().AddKeys(wrong.p.sm.table.Clock(), 1, 2)
 	c.Skip(2 * time.Minute)
 	wantAck(t, l.send("c=1"), 2, 0)
 	c.wantDiverged(wrong)

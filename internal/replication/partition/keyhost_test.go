@@ -11,11 +11,12 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
-func (h *testHost) RunKeyJob(_ KeyJob, job func()) { go job() }
+func (h *testHost) RunKeyJob(_ keydedup.Job, job func()) { go job() }
 
 func (h *testHost) KeyMergePause() func() error { return nil }
 
@@ -50,7 +51,7 @@ func (h *testHost) NewKeySecret() (s keyrules.Secret) {
 	return s
 }
 
-func (h *testHost) CountKeys(c KeyCounts) {
+func (h *testHost) CountKeys(c keydedup.Counts) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.keyCounts.Duplicates += c.Duplicates
@@ -61,7 +62,7 @@ func (h *testHost) CountKeys(c KeyCounts) {
 }
 
 // RunKeyJob implements Host.
-func (n *clusterNode) RunKeyJob(kind KeyJob, job func()) {
+func (n *clusterNode) RunKeyJob(kind keydedup.Job, job func()) {
 	if n.keyJobs[kind] != nil {
 		n.c.T.Errorf("node %d: two key jobs of kind %d at a time", n.ID, kind)
 	}
@@ -81,11 +82,11 @@ func (n *clusterNode) runKeyJobs() (some bool) {
 // compareKeys checks that all replicas have the key state of l, and that none has work left.
 func (c *cluster) compareKeys(l *clusterNode) {
 	for _, n := range c.nodes {
-		if !bytes.Equal(n.p.sm.appliedKeys().AppendTo(nil), l.p.sm.appliedKeys().AppendTo(nil)) {
+		if !bytes.Equal(n.p.sm.keys.Applied().AppendTo(nil), l.p.sm.keys.Applied().AppendTo(nil)) {
 			c.T.Errorf("nodes %d and %d have different key states", n.ID, l.ID)
 		}
-		if k := n.p.sm.keys; k != nil && (len(k.queue) > 0 || k.head != nil || k.uncharged != 0) {
-			c.T.Errorf("node %d: %d queued batches, %d keys in the head, %d uncharged bytes", n.ID, len(k.queue), len(k.head), k.uncharged)
+		if k := n.p.sm.keys.Load(); k.Queued > 0 || k.HasHead || k.Uncharged != 0 {
+			c.T.Errorf("node %d: %+v, want no queued batch, head or uncharged bytes", n.ID, k)
 		}
 	}
 }
@@ -208,3 +209,13 @@ func wantWaiting(t testing.TB, submissions ...*pending) {
 		}
 	}
 }
+
+// The limits of package keydedup that these tests reach.
+const (
+	probeInterval     = 50 * time.Millisecond
+	flushRetryDelay   = time.Second
+	maxPeekedLookups  = 16 << 10
+	maxUnchargedBytes = 32 << 20
+	maxOverflowKeys   = 4 * keyrules.MaxKeysPerBatch
+	keyBytes          = 96
+)

@@ -4,12 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
@@ -61,7 +63,7 @@ func (n *clusterNode) learn(from batch.Offset) {
 	n.c.T.Helper()
 	n.startLearning(from)
 	n.c.Run()
-	n.c.Until("the end of the learning", func() bool { return n.p.sm.keys.learner == nil })
+	n.c.Until("the end of the learning", func() bool { return !n.p.sm.keys.Load().HasLearner })
 }
 
 func (n *clusterNode) coverage() wire.KeyCoverage {
@@ -104,16 +106,14 @@ func TestLearnedKeysReplaceThoseOfAnotherHeader(t *testing.T) {
 	l.wantKeysFrom(0, 0)
 
 	c.promote()
-	fingerprints := l.p.sm.keys.applied.Scheme().Fingerprints([][]byte{[]byte("h3"), []byte("h29")})
 	for _, n := range c.nodes {
-		lookup := n.p.sm.keys.index.NewLookup()
-		must(t, lookup.Run(fingerprints))
-		for i, fp := range fingerprints {
-			if row, found := lookup.Find(i, fp); found {
-				t.Errorf("node %d still has the key of offset %d", n.ID, row.Offset)
-			}
+		offsets, err := keydedup.FindApplied([][]byte{[]byte("h3"), []byte("h29")}, func(read func(*keydedup.State)) error {
+			read(n.p.sm.keys)
+			return nil
+		})
+		if err != nil || slices.Max(offsets) != keydedup.NoOffset || !n.p.sm.keys.Applied().Enabled() {
+			t.Errorf("node %d still has the keys of the offsets %v: %v", n.ID, offsets, err)
 		}
-		lookup.Close()
 	}
 }
 
@@ -127,7 +127,7 @@ func TestLearningCrossesOffsetGapsAndStopsAtTheLogStart(t *testing.T) {
 	c.setBy(keyrules.ByKey)
 	l.learn(0)
 	l.wantKeysFrom(3, 18)
-	wantAck(t, l.send(numbered(3, 20)+"last=v"), NoOffset, 18)
+	wantAck(t, l.send(numbered(3, 20)+"last=v"), keydedup.NoOffset, 18)
 }
 
 func TestLearningStopsAtTheKeyLimitAndGoesOnAboveIt(t *testing.T) {
@@ -149,7 +149,7 @@ func TestBatchesDoNotWaitForLearning(t *testing.T) {
 	l.copyRecords(0, 20)
 	c.setBy(keyrules.ByKey)
 
-	l.keyJobsHeld[KeyLearn] = true
+	l.keyJobsHeld[keydedup.JobLearn] = true
 	l.startLearning(0)
 	l.copyRecords(20, 30)
 	l.wantKeysFrom(20, 10)
@@ -157,7 +157,7 @@ func TestBatchesDoNotWaitForLearning(t *testing.T) {
 	// The step that was under way has the keys of other settings.
 	c.setBy(keyrules.ByHeader)
 	l.copyRecords(30, 35)
-	l.keyJobsHeld[KeyLearn] = false
+	l.keyJobsHeld[keydedup.JobLearn] = false
 	l.wantKeysFrom(30, 5)
 
 	l.learn(0)
@@ -212,7 +212,7 @@ func TestMirrorLearnsErasedKeysWithoutARequest(t *testing.T) {
 
 	c.changeKeys(func(s *keyrules.Settings) { s.IgnoreCase = true }, c.nodes...)
 	l.copyRecords(20, 25)
-	c.Until("the end of the learning", func() bool { return l.p.sm.keys.learner == nil })
+	c.Until("the end of the learning", func() bool { return !l.p.sm.keys.Load().HasLearner })
 	l.wantKeysFrom(5, 20)
 }
 
@@ -297,14 +297,14 @@ func TestLearningSurvivesCrashesAndLeaderChanges(t *testing.T) {
 // interruptLearning runs a few steps, causes a fault, and returns the next leader.
 func (c *cluster) interruptLearning(l *clusterNode, rng *rand.Rand) *clusterNode {
 	follower, _ := c.others(l)
-	follower.keyJobsHeld[KeyFlush] = rng.IntN(2) == 0
-	l.keyJobsHeld[KeyLearn] = true
+	follower.keyJobsHeld[keydedup.JobFlush] = rng.IntN(2) == 0
+	l.keyJobsHeld[keydedup.JobLearn] = true
 	l.startLearning(0)
 	c.Run()
 
 	runStep := func() {
-		if job := l.keyJobs[KeyLearn]; job != nil {
-			l.keyJobs[KeyLearn] = nil
+		if job := l.keyJobs[keydedup.JobLearn]; job != nil {
+			l.keyJobs[keydedup.JobLearn] = nil
 			job()
 		}
 		c.Run()
@@ -315,7 +315,7 @@ func (c *cluster) interruptLearning(l *clusterNode, rng *rand.Rand) *clusterNode
 
 	switch rng.IntN(4) {
 	case 0: // with an entry that is applied, but whose keys are in no run
-		l.keyJobsHeld[KeyFlush] = true
+		l.keyJobsHeld[keydedup.JobFlush] = true
 		runStep()
 		l.CutPower()
 		l.Start()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
@@ -46,7 +47,7 @@ func (n *clusterNode) storeRecords(from, to int) {
 func (n *clusterNode) awaitLearning() {
 	n.c.T.Helper()
 	n.c.Until("the end of the learning", func() bool {
-		return n.p.Status().KeysUnread == 0 && !n.p.sm.appliedKeys().Learning()
+		return n.p.Status().KeysUnread == 0 && !n.p.sm.keys.Applied().Learning()
 	})
 }
 
@@ -60,8 +61,8 @@ func (n *clusterNode) wantUnread(want int64) {
 // runLearnStep runs the job that a node with held KeyLearn jobs has started, if there is one.
 func (n *clusterNode) runLearnStep() {
 	n.c.Run()
-	if job := n.keyJobs[KeyLearn]; job != nil {
-		n.keyJobs[KeyLearn] = nil
+	if job := n.keyJobs[keydedup.JobLearn]; job != nil {
+		n.keyJobs[keydedup.JobLearn] = nil
 		job()
 	}
 	n.c.Run()
@@ -71,7 +72,7 @@ func TestIdlePartitionLearnsKeysNewestFirstWhileWritesContinue(t *testing.T) {
 	c, l := keylessCluster(t)
 	l.storeRecords(0, 40)
 
-	l.keyJobsHeld[KeyLearn] = true
+	l.keyJobsHeld[keydedup.JobLearn] = true
 	c.turnOn(keyrules.ByKey)
 	l.wantUnread(40) // before the loop has seen the settings
 	for l.p.Status().KeysHeld == 0 {
@@ -84,7 +85,7 @@ func TestIdlePartitionLearnsKeysNewestFirstWhileWritesContinue(t *testing.T) {
 		t.Errorf("effective window during the learning = %v, want 0", got)
 	}
 
-	l.keyJobsHeld[KeyLearn] = false
+	l.keyJobsHeld[keydedup.JobLearn] = false
 	l.awaitLearning()
 	wantAck(t, l.send(numbered(1, 40)), 1, 39)
 	wantAck(t, l.send("k0=v"), 40, 1) // the newer copy counts
@@ -173,7 +174,7 @@ func TestKeysOfAnotherSourceAreLearned(t *testing.T) {
 	}
 
 	// A snapshot can hold keys that are older than the forgotten ones.
-	_, err := keyrules.ParseState(l.p.sm.appliedKeys().AppendTo(nil))
+	_, err := keyrules.ParseState(l.p.sm.keys.Applied().AppendTo(nil))
 	must(t, err)
 }
 
@@ -188,7 +189,7 @@ func TestHeadersInAnotherCaseAreLearnedUnlessThatEndsKeys(t *testing.T) {
 	l.awaitLearning()
 	l.wantKeysFrom(0, 10)
 
-	l.keyJobsHeld[KeyLearn] = true
+	l.keyJobsHeld[keydedup.JobLearn] = true
 	c.alterKeys(ignoreCase)
 	l.awaitLearning()
 	wantAck(t, l.send(withHeaders(0, 10)), 0, 10)
@@ -220,23 +221,23 @@ func TestLearningResumesWhenTheDiskHasSpace(t *testing.T) {
 func TestLearningPausesAfterADroppedProposal(t *testing.T) {
 	c, l := keylessCluster(t)
 	l.storeRecords(0, 20)
-	l.keyJobsHeld[KeyLearn] = true
+	l.keyJobsHeld[keydedup.JobLearn] = true
 	c.turnOn(keyrules.ByKey)
 	for l.p.Status().KeysHeld == 0 {
 		l.runLearnStep()
 	}
-	c.Until("the next step", func() bool { return l.keyJobs[KeyLearn] != nil })
+	c.Until("the next step", func() bool { return l.keyJobs[keydedup.JobLearn] != nil })
 
 	target, _ := c.others(l)
 	c.Cut[[2]int{l.ID, target.ID}] = true
 	transfer := l.p.TransferLeadership(target.ReplicaID())
 	l.runLearnStep()
 	l.wantUnread(15)
-	if l.keyJobs[KeyLearn] != nil {
+	if l.keyJobs[keydedup.JobLearn] != nil {
 		t.Fatal("the dropped step is repeated without a pause")
 	}
 
-	l.keyJobsHeld[KeyLearn] = false
+	l.keyJobsHeld[keydedup.JobLearn] = false
 	c.Until("the transfer to end", func() bool { return isClosed(transfer) })
 	clear(c.Cut)
 	l.awaitLearning()
@@ -252,7 +253,7 @@ func TestLearningOfTheWindowSurvivesCrashesAndLeaderChanges(t *testing.T) {
 			l.storeRecords(0, 200)
 			holdSteps := func(held bool) {
 				for _, n := range c.nodes {
-					n.keyJobsHeld[KeyLearn] = held
+					n.keyJobsHeld[keydedup.JobLearn] = held
 				}
 			}
 
@@ -288,11 +289,11 @@ func TestLearningOfTheWindowSurvivesCrashesAndLeaderChanges(t *testing.T) {
 func (c *cluster) interruptStep(l *clusterNode, rng *rand.Rand) {
 	switch rng.IntN(3) {
 	case 0: // with an entry that is applied, but whose keys are in no run
-		l.keyJobsHeld[KeyFlush] = true
+		l.keyJobsHeld[keydedup.JobFlush] = true
 		l.runLearnStep()
 		l.CutPower()
 		l.Start()
-		l.keyJobsHeld[KeyFlush] = false
+		l.keyJobsHeld[keydedup.JobFlush] = false
 	case 1: // with an entry that is never committed
 		l.Isolate(true)
 		l.runLearnStep()

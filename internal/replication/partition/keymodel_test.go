@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"flag"
@@ -16,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -92,7 +94,7 @@ func (m *keyModel) decide(id batch.Identity) (stored []batch.Offset, response ba
 		response = originals[0]
 		for i, original := range originals {
 			if original != originals[0]+batch.Offset(i) {
-				response = NoOffset
+				response = keydedup.NoOffset
 			}
 		}
 	}
@@ -107,7 +109,7 @@ func (m *keyModel) decide(id batch.Identity) (stored []batch.Offset, response ba
 // checkUnmixed checks that the response to a batch in the log is true for each of its records.
 func (m *keyModel) checkUnmixed(s *keyedSend, stored, originals []batch.Offset) {
 	if p := s.responses[0]; stored != nil && originals != nil ||
-		p.ended() && (errors.Is(p.ack.Err, ErrKeysMixed) || p.ack.Err == nil && !slices.EqualFunc(p.ack.Originals, originals, func(o wire.Original, at batch.Offset) bool { return o.Offset == at })) {
+		p.ended() && (errors.Is(p.ack.Err, keydedup.ErrKeysMixed) || p.ack.Err == nil && !slices.EqualFunc(p.ack.Originals, originals, func(o wire.Original, at batch.Offset) bool { return o.Offset == at })) {
 		m.t.Errorf("unmixed batch %v has new records at %v and originals at %v, but ack = %+v", s.words, stored, originals, p.ack)
 	}
 }
@@ -120,7 +122,8 @@ func (m *keyModel) visit(e seglog.Entry) {
 	case seglog.KindKeySettings:
 		change, err := keyrules.ParseChange(e.Data)
 		must(m.t, err)
-		m.state = withChange(m.state, change)
+		m.state = cmp.Or(m.state, keyrules.NewState())
+		m.state.Apply(change)
 	case seglog.KindDuplicates:
 		frame, err := keyrules.ParseDuplicates(e.Data)
 		must(m.t, err)

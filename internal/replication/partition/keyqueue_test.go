@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
@@ -21,12 +22,12 @@ import (
 func TestQueuedBatchesKeepTheirOrder(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.send("a=1"), 0, 0)
-	l.keyJobsHeld[KeyRewrite] = true
+	l.keyJobsHeld[keydedup.JobRewrite] = true
 	mixed, next := l.submitKeyed(recordsOf(7, 0, "a=1 b=1"), -1), l.submitKeyed(recordsOf(7, 2, "c=1"), -1)
 	retry, same := l.submitKeyed(recordsOf(7, 0, "a=1 b=1"), -1), l.submitKeyed(recordsOf(8, 0, "b=1"), -1)
 	c.Advance(time.Second)
 	wantWaiting(t, mixed, next, retry, same)
-	l.keyJobsHeld[KeyRewrite] = false
+	l.keyJobsHeld[keydedup.JobRewrite] = false
 	c.Until("the responses", same.ended)
 	wantAck(t, mixed.ack, 1, 1)
 	wantAck(t, next.ack, 3, 0)
@@ -34,11 +35,11 @@ func TestQueuedBatchesKeepTheirOrder(t *testing.T) {
 	wantAck(t, same.ack, 2, 1)
 
 	// The rewrite and the fingerprints are both out of date when the job ends.
-	l.keyJobsHeld[KeyRewrite] = true
+	l.keyJobsHeld[keydedup.JobRewrite] = true
 	stale := l.submitKeyed(recordsOf(7, 3, "a=1 d=1 d=2 d=1"), -1)
 	c.Run()
 	c.changeKeys(func(s *keyrules.Settings) { s.By = keyrules.ByContent }, c.nodes...)
-	l.keyJobsHeld[KeyRewrite] = false
+	l.keyJobsHeld[keydedup.JobRewrite] = false
 	c.Until("the response", stale.ended)
 	wantAck(t, stale.ack, 4, 1)
 	wantRecords(t, l.p, "0:a=1 2:b=1 3:c=1 4:a=1 5:d=1 6:d=2")
@@ -48,12 +49,12 @@ func TestQueuedBatchesKeepTheirOrder(t *testing.T) {
 func TestKeysFlushedDuringALookupAreFound(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.send("a=1"), 0, 0)
-	l.keyJobsHeld[KeyRewrite] = true
+	l.keyJobsHeld[keydedup.JobRewrite] = true
 	original, again := l.submitKeyed(recordsOf(7, 0, numbered(0, 10)), -1), l.submit(recordsOf(8, 0, numbered(0, 10)), -1)
-	if c.Until("the original", original.ended); l.p.KeyBytes() == 0 || l.keyJobs[KeyRewrite] == nil {
+	if c.Until("the original", original.ended); l.p.KeyBytes() == 0 || l.keyJobs[keydedup.JobRewrite] == nil {
 		t.Fatal("no run was written during a lookup")
 	}
-	l.keyJobsHeld[KeyRewrite] = false
+	l.keyJobsHeld[keydedup.JobRewrite] = false
 	c.Until("the response", again.ended)
 	wantAck(t, again.ack, 1, 10)
 }
@@ -62,12 +63,12 @@ func TestKeysFlushedDuringALookupAreFound(t *testing.T) {
 func TestCancelWhileQueued(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.send("a=1"), 0, 0)
-	l.keyJobsHeld[KeyRewrite] = true
+	l.keyJobsHeld[keydedup.JobRewrite] = true
 	client, mixed, duplicates := newClaimer(l), recordsOf(7, 0, "a=1 b=1"), recordsOf(7, 2, "b=1")
 	client.timeOut(mixed)
 	client.timeOut(duplicates)
 	client.want(ClaimBytes(len(mixed))+ClaimBytes(len(duplicates)), 0)
-	l.keyJobsHeld[KeyRewrite] = false
+	l.keyJobsHeld[keydedup.JobRewrite] = false
 	c.Advance(time.Second)
 	client.want(0, 1)
 	wantRecords(t, l.p, "0:a=1 2:b=1")
@@ -77,7 +78,7 @@ func TestCancelWhileQueued(t *testing.T) {
 func TestStepDownRejectsQueuedBatchesAndExpectsTheirRetries(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.produce(recordsOf(7, 0, "a=1")), 0, 0)
-	l.keyJobsHeld[KeyRewrite] = true
+	l.keyJobsHeld[keydedup.JobRewrite] = true
 	queued := l.submit(recordsOf(7, 1, "b=1"), -1)
 	c.Run()
 	next, _ := c.others(l)
@@ -87,7 +88,7 @@ func TestStepDownRejectsQueuedBatchesAndExpectsTheirRetries(t *testing.T) {
 	wantGapAfterRejection(t, l.produce(recordsOf(7, 2, "c=1")))
 	retry := l.submit(recordsOf(7, 1, "b=1"), -1) // while the job of the earlier term still runs
 	c.Run()
-	l.keyJobsHeld[KeyRewrite] = false
+	l.keyJobsHeld[keydedup.JobRewrite] = false
 	c.Until("the response", retry.ended)
 	wantAck(t, retry.ack, 1, 0)
 }
@@ -96,14 +97,14 @@ func TestStepDownRejectsQueuedBatchesAndExpectsTheirRetries(t *testing.T) {
 func TestKeysOfAWithdrawnProposalAreNew(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.send("a=1"), 0, 0)
-	l.keyJobsHeld[KeyRewrite] = true
+	l.keyJobsHeld[keydedup.JobRewrite] = true
 	dropped, behind := l.submit(recordsOf(7, 0, "b=1"), -1), l.submit(recordsOf(7, 1, "a=1 c=1"), -1)
 	c.Run()
 	next, _ := c.others(l)
 	next.Isolate(true)
 	l.p.TransferLeadership(next.ReplicaID())
 	c.Run()
-	l.keyJobsHeld[KeyRewrite] = false
+	l.keyJobsHeld[keydedup.JobRewrite] = false
 	c.Run()
 	wantAckError(t, dropped, raftgroup.ErrNotLeader)
 	wantAckError(t, behind, raftgroup.ErrNotLeader)
@@ -143,7 +144,7 @@ func TestHeadKeepsAKeyThatWasAddedAgain(t *testing.T) {
 	c.Until("the first batch", first.ended)
 	again := l.submit(recordsOf(8, 0, "b=1"), -1)
 	c.Run()
-	if len(l.p.sm.keys.queue) > 0 {
+	if l.p.sm.keys.Load().Queued > 0 {
 		t.Fatal("the batch was not decided while the second one was in flight")
 	}
 	c.Lose = nil
@@ -166,12 +167,12 @@ func (c *cluster) replicateUpTo(l *clusterNode, limit uint64) {
 func TestCloseRejectsQueuedBatches(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.send(numbered(0, 10)), 0, 0)
-	l.keyJobsHeld[KeyRewrite] = true
+	l.keyJobsHeld[keydedup.JobRewrite] = true
 	queued := l.submit(recordsOf(7, 0, "k0=v"), -1)
 	c.Run()
 	must(t, l.p.Close())
 	wantAckError(t, queued, raftgroup.ErrStopped)
-	l.keyJobs[KeyRewrite]() // a late job does no harm
+	l.keyJobs[keydedup.JobRewrite]() // a late job does no harm
 	if used := l.KeyBudget().Stats().Bytes; used != 0 {
 		t.Errorf("a closed replica holds %d bytes of the budget", used)
 	}
@@ -184,16 +185,16 @@ func TestUnchargedKeysAreBounded(t *testing.T) {
 	wantAck(t, l.send("a=1"), 0, 0)
 	l.Isolate(true)
 	first := l.submit(recordsOf(7, 0, "b=1 c=1"), -1)
-	if c.Run(); l.p.sm.keys.uncharged != 2*keyBytes {
-		t.Fatalf("%d uncharged bytes, want %d", l.p.sm.keys.uncharged, 2*keyBytes)
+	if c.Run(); l.p.sm.keys.Load().Uncharged != 2*keyBytes {
+		t.Fatalf("%d uncharged bytes, want %d", l.p.sm.keys.Load().Uncharged, 2*keyBytes)
 	}
 	const rest = maxUnchargedBytes - 2*keyBytes
-	l.p.sm.keys.uncharged += rest
+	l.p.sm.keys.AddLoad(rest, 0)
 	second := l.submit(recordsOf(7, 2, "d=1"), -1)
 	c.Run()
-	l.p.sm.keys.uncharged -= rest
+	l.p.sm.keys.AddLoad(-rest, 0)
 	wantWaiting(t, first)
-	wantAckError(t, second, ErrKeysBehind)
+	wantAckError(t, second, keydedup.ErrKeysBehind)
 }
 
 // The leader fails when its followers have each number of the entries of three batches. The
@@ -226,7 +227,7 @@ func TestLeaderChangeAtEveryEntryStoresEachKeyOnce(t *testing.T) {
 			must(t, next.send(records).Err)
 		}
 		wantRecords(t, next.p, "0:a=1 1:b=1 3:c=1")
-		if applied, pending := next.p.Status().KeyTotals, next.p.sm.keys.pending.Counts(); applied.Stored != 3 || pending != applied {
+		if applied, pending := next.p.Status().KeyTotals, next.p.sm.keys.Pending().Counts(); applied.Stored != 3 || pending != applied {
 			t.Fatalf("%d entries replicated: totals = %+v, pending %+v, want 3 stored records", replicated, applied, pending)
 		}
 	}
@@ -276,7 +277,7 @@ func TestTimeInTheQueueDoesNotMakeAGapFatal(t *testing.T) {
 	first := l.submitKeyed(recordsOf(7, 11, "b=1"), -1)
 	c.Run()
 	wantAckError(t, first, errGapAfterFailover)
-	l.keyJobsHeld[KeyLookup] = true
+	l.keyJobsHeld[keydedup.JobLookup] = true
 	l.submitKeyed(recordsOf(8, 0, "k0=v"), -1)
 	inTime := l.submitKeyed(recordsOf(7, 12, "c=1"), -1)
 	c.Run()
@@ -284,7 +285,7 @@ func TestTimeInTheQueueDoesNotMakeAGapFatal(t *testing.T) {
 	late := l.submitKeyed(recordsOf(7, 13, "d=1"), -1)
 	c.Run()
 	wantWaiting(t, inTime, late)
-	l.keyJobsHeld[KeyLookup] = false
+	l.keyJobsHeld[keydedup.JobLookup] = false
 	c.Until("the responses", late.ended)
 	wantAckError(t, inTime, errGapAfterFailover)
 	wantAckError(t, late, ErrRejected)

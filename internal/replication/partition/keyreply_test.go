@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 )
@@ -93,7 +94,7 @@ func TestLowerPartitionCancelsAnIntent(t *testing.T) {
 	l.findings[0]["b"] = l.storedAt7("b=1")
 	l.release()
 	c.Until("the response", p.ended)
-	wantAck(t, p.ack, NoOffset, 1)
+	wantAck(t, p.ack, keydedup.NoOffset, 1)
 }
 
 func TestOnlyAConfirmedLeaderWithCommittedSettingsReplies(t *testing.T) {
@@ -138,12 +139,12 @@ func TestLeaderThatWasMetConfirmsOnlyStoredKeysAndNewerSettings(t *testing.T) {
 func TestDeposedLeaderCallsNoKeyFreeThatItsSuccessorHasLearned(t *testing.T) {
 	c, l := keylessCluster(t)
 	l.storeRecords(0, 3)
-	l.keyJobsHeld[KeyLearn] = true
+	l.keyJobsHeld[keydedup.JobLearn] = true
 	c.alterKeys(func(s *keyrules.Settings) {
 		s.By = keyrules.ByKey
 		s.Partitions = 3
 	})
-	c.Until("the start of the learning", func() bool { return l.p.sm.appliedKeys().Learning() })
+	c.Until("the start of the learning", func() bool { return l.p.sm.keys.Applied().Learning() })
 
 	scheme := l.p.Status().KeyScheme
 	met := keyround.Query{
@@ -157,7 +158,7 @@ func TestDeposedLeaderCallsNoKeyFreeThatItsSuccessorHasLearned(t *testing.T) {
 	c.Until("the reply", func() bool { return *reply != "waiting" })
 	wantReply(t, reply, "failed")
 
-	l.keyJobsHeld[KeyLearn] = false
+	l.keyJobsHeld[keydedup.JobLearn] = false
 	l.runLearnStep()
 	successor := c.leader()
 	successor.awaitLearning()
@@ -249,7 +250,7 @@ func TestKeyIsStoredOnlyOnMinInSyncReplicas(t *testing.T) {
 func TestHungSearchReleasesFlushedMemtables(t *testing.T) {
 	c, l := topicCluster(t, nil)
 	l.send(numbered(0, 40))
-	l.keyJobsHeld[KeyInquiry] = true
+	l.keyJobsHeld[keydedup.JobInquiry] = true
 	reply := l.check(0, "a")
 	l.send(numbered(40, 80))
 	before := l.KeyBudget().Stats().Bytes
@@ -258,6 +259,6 @@ func TestHungSearchReleasesFlushedMemtables(t *testing.T) {
 	if after := l.KeyBudget().Stats().Bytes; after >= before {
 		t.Errorf("the index holds %d bytes, want less than %d", after, before)
 	}
-	l.keyJobsHeld[KeyInquiry] = false
+	l.keyJobsHeld[keydedup.JobInquiry] = false
 	wantReply(t, l.check(0, "a"), "ok a:0")
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -35,11 +36,11 @@ func (n *clusterNode) sendUntil(from int) (*pending, int) {
 
 func TestLeaderWaitsForASlowFlush(t *testing.T) {
 	c, l := keysCluster(t, nil)
-	l.keyJobsHeld[KeyFlush] = true
+	l.keyJobsHeld[keydedup.JobFlush] = true
 	waiting, at := l.sendUntil(0)
 	c.Advance(time.Second)
 	wantWaiting(t, waiting)
-	l.keyJobsHeld[KeyFlush] = false
+	l.keyJobsHeld[keydedup.JobFlush] = false
 	c.Until("the response", waiting.ended)
 	wantAck(t, waiting.ack, batch.Offset(at), 0)
 }
@@ -78,7 +79,7 @@ func TestLeaderRejectsNewKeysWhileFlushesFail(t *testing.T) {
 	c, l, fault := withFailingRuns(t)
 	*fault = failRuns{errfs.OpCreate, syscall.ENOSPC}
 	rejected, at := l.sendUntil(0)
-	wantAckError(t, rejected, ErrKeysBehind)
+	wantAckError(t, rejected, keydedup.ErrKeysBehind)
 	wantAck(t, l.send(numbered(0, 10)), 0, 10)
 	*fault = failRuns{}
 	c.Advance(flushRetryDelay + 200*time.Millisecond) // too short for a leadership transfer
@@ -90,7 +91,7 @@ func TestFailedLookupIsRetriable(t *testing.T) {
 	_, l, fault := withFailingRuns(t)
 	wantAck(t, l.send(numbered(0, 10)), 0, 0)
 	*fault = failRuns{errfs.OpOpen, syscall.EMFILE}
-	if a := l.send("k0=v"); !errors.Is(a.Err, ErrKeysBehind) {
+	if a := l.send("k0=v"); !errors.Is(a.Err, keydedup.ErrKeysBehind) {
 		t.Fatalf("ack = %+v, want ErrKeysBehind", a)
 	}
 	*fault = failRuns{}
@@ -100,17 +101,17 @@ func TestFailedLookupIsRetriable(t *testing.T) {
 func TestFollowerWithStalledFlushesRefusesBatches(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	slow, _ := c.others(l)
-	slow.keyJobsHeld[KeyFlush] = true
+	slow.keyJobsHeld[keydedup.JobFlush] = true
 	sent := 0
-	for ; slow.p.sm.keys.overflow == 0 && sent < 1000; sent += 10 {
+	for ; slow.p.sm.keys.Load().Overflow == 0 && sent < 1000; sent += 10 {
 		must(t, l.send(numbered(sent, sent+10)).Err)
 	}
-	slow.p.sm.keys.overflow += maxOverflowKeys // in place of a million more
+	slow.p.sm.keys.AddLoad(0, maxOverflowKeys) // in place of a million more
 	must(t, l.send("a=1").Err)
 	if c.Advance(time.Second); slow.p.Status().KeysHeld != int64(sent) {
 		t.Fatalf("follower holds %d keys, want %d", slow.p.Status().KeysHeld, sent)
 	}
-	slow.keyJobsHeld[KeyFlush] = false
+	slow.keyJobsHeld[keydedup.JobFlush] = false
 	c.Until("the follower to catch up", func() bool { return slow.p.Status().KeysHeld == int64(sent+1) })
 }
 
@@ -165,17 +166,17 @@ func TestQueuedRetryOfAStoredBatchSurvivesAFailure(t *testing.T) {
 		c, l, fault := withFailingRuns(t)
 		stored := recordsOf(7, 0, numbered(0, 10))
 		wantAck(t, l.produce(stored), 0, 0)
-		l.keyJobsHeld[KeyLookup] = true
+		l.keyJobsHeld[keydedup.JobLookup] = true
 		other, retry := l.submitKeyed(recordsOf(8, 0, "k0=v"), -1), l.submitKeyed(stored, -1)
 		c.Run()
 		wantWaiting(t, other, retry)
-		want := ErrKeysBehind
+		want := keydedup.ErrKeysBehind
 		if *fault = (failRuns{errfs.OpOpen, syscall.EMFILE}); offline {
 			want = raftgroup.ErrOffline
 			l.takeOffline()
 			c.Run()
 		}
-		l.keyJobsHeld[KeyLookup] = false
+		l.keyJobsHeld[keydedup.JobLookup] = false
 		c.Until("the response", retry.ended)
 		wantAckError(t, other, want)
 		if *fault = (failRuns{}); offline {

@@ -3,19 +3,18 @@ package partition
 import (
 	"cmp"
 	"context"
-	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// This file tells a recovery which idempotency keys a replica has. Unlike the inquiries of
-// keyreply.go it needs no leader, and so says only what this replica has stored.
+// This file tells a recovery which idempotency keys a replica has. It needs no leader, and so says
+// only what this replica has stored.
 
 // surveyReadBytes is the size of one read of the log.
 const surveyReadBytes = 1 << 20
@@ -32,7 +31,7 @@ func (r *Replica) EachUnappliedKey(ctx context.Context, from batch.Offset, visit
 		next = sm.raft.Applied() + 1
 	})
 	if err != nil || scheme == nil {
-		return cmp.Or(err, errKeySource)
+		return cmp.Or(err, keydedup.ErrSource)
 	}
 
 	more := true
@@ -60,44 +59,11 @@ func (r *Replica) EachUnappliedKey(ctx context.Context, from batch.Offset, visit
 }
 
 // FindAppliedKeys returns the offset at which the replica's applied state holds each idempotency
-// key, or NoOffset.
+// key, or keydedup.NoOffset.
 func (r *Replica) FindAppliedKeys(ctx context.Context, keys [][]byte) ([]batch.Offset, error) {
-	offsets := slices.Repeat([]batch.Offset{NoOffset}, len(keys))
-
-	var scheme *keyrules.Scheme
-	var index *keyindex.Index
-	err := r.inspect(ctx, func(sm *stateMachine) {
-		if scheme = sm.appliedKeys().Scheme(); scheme != nil {
-			index = sm.keys.index
-		}
+	return keydedup.FindApplied(keys, func(read func(*keydedup.State)) error {
+		return r.inspect(ctx, func(sm *stateMachine) { read(sm.keys) })
 	})
-	if err != nil || scheme == nil {
-		return offsets, err
-	}
-
-	// The runs are on disk, so they are searched outside the loop goroutine.
-	lookup, fingerprints := index.NewLookup(), scheme.Fingerprints(keys)
-	defer lookup.Close()
-	if err := lookup.Run(fingerprints); err != nil {
-		return nil, err
-	}
-
-	var outdated error
-	err = r.inspect(ctx, func(sm *stateMachine) {
-		if sm.keys.index != index || !scheme.Equal(sm.keys.applied.Scheme()) {
-			outdated = errKeySource
-			return
-		}
-		for i, fp := range fingerprints {
-			if row, found := lookup.Find(i, fp); found {
-				offsets[i] = row.Offset
-			}
-		}
-	})
-	if err != nil {
-		return nil, err
-	}
-	return offsets, outdated
 }
 
 // inspect calls read on the loop goroutine, and waits for it. After an error read may still run, so

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 )
@@ -30,7 +31,7 @@ func TestEveryReplicaCountsEachAcceptedRecordOnce(t *testing.T) {
 			must(t, l.produce(recordsOf(7, 10, "a/k=1 b/k=1 c/k=1 c/k=2")).Err)
 		}
 		c.changeKeys(func(s *keyrules.Settings) { s.Conflict = keyrules.ConflictReject }, c.nodes[:]...)
-		if err := l.send("d/k=1 a/k=1 a/k=2").Err; !errors.Is(err, ErrKeyConflict) {
+		if err := l.send("d/k=1 a/k=1 a/k=2").Err; !errors.Is(err, keydedup.ErrKeyConflict) {
 			t.Fatalf("error = %v, want a conflict", err)
 		}
 		c.changeKeys(func(s *keyrules.Settings) { s.By = keyrules.ByNone }, c.nodes[:]...)
@@ -49,14 +50,14 @@ func TestEmptyPartitionRecognizesRetriesOfDuplicates(t *testing.T) {
 	for _, n := range c.nodes {
 		n.findings = map[int32]map[string]keyround.Finding{0: {"x": {State: keyround.Stored, Offset: 7}}}
 	}
-	wantAck(t, l.produce(recordsOf(7, 0, "x=1")), NoOffset, 1)
-	wantAck(t, l.produce(recordsOf(7, 0, "x=1")), NoOffset, 0)
+	wantAck(t, l.produce(recordsOf(7, 0, "x=1")), keydedup.NoOffset, 1)
+	wantAck(t, l.produce(recordsOf(7, 0, "x=1")), keydedup.NoOffset, 0)
 	next, _ := c.others(l)
 	l.TransferTo(next.Node)
 	for first := batch.Sequence(1); first < 7; first++ {
-		wantAck(t, next.produce(recordsOf(7, first, "x=1")), NoOffset, 1)
+		wantAck(t, next.produce(recordsOf(7, first, "x=1")), keydedup.NoOffset, 1)
 	}
-	wantAck(t, next.produce(recordsOf(7, 0, "x=1")), NoOffset, 0) // it has left the window
+	wantAck(t, next.produce(recordsOf(7, 0, "x=1")), keydedup.NoOffset, 0) // it has left the window
 
 	// The segment has no records, so it is deleted at once, and only the snapshot knows the
 	// producer.
@@ -69,7 +70,7 @@ func TestEmptyPartitionRecognizesRetriesOfDuplicates(t *testing.T) {
 	l.Kill(false)
 	l.Start()
 	next.TransferTo(l.Node)
-	wantAck(t, l.produce(recordsOf(7, 6, "x=1")), NoOffset, 0)
+	wantAck(t, l.produce(recordsOf(7, 6, "x=1")), keydedup.NoOffset, 0)
 	wantAck(t, l.produce(recordsOf(7, 7, "a=1")), 0, 0)
 	l.wantTotals(keyrules.Counts{Stored: 1, Conflicting: 7})
 }

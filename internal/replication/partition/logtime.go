@@ -42,24 +42,32 @@ func (sm *stateMachine) logTime(now time.Time) int64 {
 	return applied + sm.sinceClock(now).Milliseconds()
 }
 
+// mirrorClock is what sinceClock needs in a partition with idempotency keys.
+type mirrorClock struct {
+	// active follows keyrules.Settings.Mirror at the end of each turn.
+	active bool
+	// lastBatch is when this replica last accepted a mirrored batch.
+	lastBatch time.Time
+}
+
 // sinceClock returns the log time that has passed since the latest applied clock entry.
 //
 // On a mirror that holds idempotency keys, that time ends with the last mirrored batch. An outage of
 // the source would otherwise expire the keys that the resend after a forced promotion needs. A
 // planned promotion shows that the source was only quiet, and its keys have aged in that time.
 func (sm *stateMachine) sinceClock(now time.Time) time.Duration {
-	if k := sm.keys; k != nil && k.mirror && k.applied.Held() > 0 && !sm.settings.PlannedPromotion {
-		return max(k.mirroredAt.Sub(sm.clockApplied), 0)
+	if m := &sm.mirrorClock; m.active && sm.keys.Applied().Held() > 0 && !sm.settings.PlannedPromotion {
+		return max(m.lastBatch.Sub(sm.clockApplied), 0)
 	}
 	return now.Sub(sm.clockApplied)
 }
 
 // followPromotion lets the log time of a promoted mirror continue from the value of sinceClock.
 func (sm *stateMachine) followPromotion() {
-	if mirror := sm.settings.Keys.Mirror; mirror != sm.keys.mirror {
+	if mirror := sm.settings.Keys.Mirror; mirror != sm.mirrorClock.active {
 		now := sm.raft.Now()
 		sm.clockApplied = now.Add(-sm.sinceClock(now))
-		sm.keys.mirror = mirror
+		sm.mirrorClock.active = mirror
 	}
 }
 
@@ -75,8 +83,8 @@ func (sm *stateMachine) stageClock(now time.Time, interval time.Duration) {
 
 	// A clock entry expires idempotency keys by the window in the log, so a change of the key
 	// settings goes first.
-	if sm.pendingKeys().Held() > 0 {
-		sm.stageKeySettings()
+	if sm.keys.Pending().Held() > 0 {
+		sm.keys.StageSettings()
 	}
 
 	sm.stageChecksum()
@@ -126,7 +134,7 @@ func (c clockCommand) appendTo(dst []byte) []byte {
 func (c clockCommand) addToPending(sm *stateMachine) {
 	sm.pending.SetClock(c.ms)
 	if sm.keys != nil {
-		sm.keys.pending.Expire(sm.pending.Clock())
+		sm.keys.Pending().Expire(sm.pending.Clock())
 	}
 }
 
@@ -136,7 +144,7 @@ func (c clockCommand) apply(sm *stateMachine, now time.Time) error {
 	}
 
 	sm.table.SetClock(c.ms)
-	sm.appliedKeys().Expire(sm.table.Clock())
+	sm.keys.Applied().Expire(sm.table.Clock())
 	sm.clockApplied = now
 
 	// The entry is another leader's, whose clock interval is unknown; see idleBefore.

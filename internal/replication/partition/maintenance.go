@@ -103,7 +103,7 @@ func (r *Replica) runMaintenance(now time.Time) {
 		r.sm.raft.RequestSweep()
 	}
 	if tasks&(raftgroup.TaskExpireProducers|raftgroup.TaskRetention) != 0 {
-		r.sm.maintainKeys(now)
+		r.sm.keys.Maintain(now)
 	}
 	if tasks&taskCompact != 0 {
 		r.args.mu.Lock()

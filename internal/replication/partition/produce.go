@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
 )
@@ -47,12 +48,12 @@ func (sm *stateMachine) produce(now time.Time, subs []*Submission) {
 		inTransaction := s.marker != nil || s.Header.Transactional() && s.Mirror == nil
 		switch {
 		case s.Mirror != nil && sm.keys == nil:
-			sm.decideMirrored(now, &queued{s: s}, stale)
+			sm.decideMirrored(now, s, stale)
 		case !inTransaction && sm.keys == nil:
 			sm.decidePlain(now, s, stale)
 		case !inTransaction:
 			// Idempotency keys may have to be read from the disk, so the batch is queued.
-			sm.keys.queue = append(sm.keys.queue, &queued{s: s, arrived: now, keys: s.Keys})
+			sm.keys.Enqueue(now, s.keyBatch())
 		case s.marker != nil:
 			sm.decideMarker(now, s)
 		default:
@@ -64,7 +65,7 @@ func (sm *stateMachine) produce(now time.Time, subs []*Submission) {
 	sm.proposeStaged()
 
 	if sm.keys != nil {
-		sm.decideQueued(now)
+		sm.keys.DecideQueued(now)
 	}
 }
 
@@ -77,7 +78,8 @@ func (sm *stateMachine) decidePlain(now time.Time, s *Submission, stale bool) {
 	}
 
 	// A producer may insist on idempotency keys, which this partition does not have.
-	if !sm.checkKeySource(s, nil) {
+	if err := keydedup.CheckSource(s.KeySource, nil); err != nil {
+		sm.rejectRetriable(s, err)
 		return
 	}
 

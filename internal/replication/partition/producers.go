@@ -88,7 +88,7 @@ func (sm *stateMachine) admitProducer(now time.Time) error {
 		err := fmt.Errorf("%w: node is at producer.id.max.per.node; new producers are accepted once the least "+
 			"recently used have been idle for %v (producer.id.eviction.min.age.ms); %s",
 			ErrTooManyProducers, sm.settings.ProducerEvictionMinAge, sharedlimit.Producers.Remedy)
-		return &localError{error: err, condition: raftgroup.ProducerLimit}
+		return &raftgroup.LocalError{Err: err, Condition: raftgroup.ProducerLimit}
 	}
 	sm.counted++
 	return nil

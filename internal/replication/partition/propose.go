@@ -74,14 +74,19 @@ func (sm *stateMachine) addToPending(f *inFlight) {
 	case f.command != nil:
 		f.command.addToPending(sm)
 	case f.keyed != nil:
-		sm.addKeyedToPending(f)
+		if f.dropped() {
+			sm.pending.RecordDuplicates(f.id, f.next, f.keyed.Response)
+		} else {
+			sm.pending.Record(f.id, f.base, f.appendTime)
+		}
+		sm.keys.AddPending(f.keyed, f.base, f.next, sm.pending.Clock())
 	case f.marker != nil:
 		sm.txns.pending.End(f.marker.ProducerID, f.marker.Commit, f.base)
 	}
 }
 
 // resetPending forgets what addToPending has added, apart from the idempotency keys
-// (resetPendingKeys).
+// (keydedup.State.ResetPending).
 func (sm *stateMachine) resetPending() {
 	sm.pending = dedupe.NewPendingState(sm.table)
 	sm.next = sm.highWatermark
@@ -137,11 +142,11 @@ func (sm *stateMachine) withdrawProposal(reason error) {
 
 	// If the batches that wait for their keys stayed, each of their jobs could end in another
 	// dropped settings entry.
-	sm.rejectQueued(reason)
+	sm.keys.RejectQueued(reason)
 
 	// The pending state cannot undo entries, so it is rebuilt from the table and the entries that
 	// are still in flight.
-	sm.resetPendingKeys()
+	sm.keys.ResetPending()
 	sm.resetPending()
 	sm.flight.eachUnapplied(sm.addToPending)
 }

@@ -366,7 +366,7 @@ func (r *Replica) Committed(ctx context.Context) (Committed, error) {
 		return Committed{}, err
 	}
 
-	flush := func() error { return nil }
+	var flush func() error
 	c, err := raftgroup.Query(ctx, r.loop, func() Committed {
 		c := Committed{
 			Log:           r.sm.raft.Log(),
@@ -374,12 +374,7 @@ func (r *Replica) Committed(ctx context.Context) (Committed, error) {
 			LogStart:      r.sm.logStart,
 			HighWatermark: r.sm.highWatermark,
 		}
-		if k := r.sm.keys; k != nil {
-			c.KeysLearnedAt = k.learnedAt
-			if k.index.Prepending() {
-				flush = k.index.Flush
-			}
-		}
+		c.KeysLearnedAt, flush = r.sm.keys.Learned()
 		return c
 	})
 	if err != nil {

@@ -84,7 +84,7 @@ func Open(id raftid.Replica, cfg raftgroup.Config, host Host, settings *Settings
 	// A follower whose idempotency keys have outgrown their memory refuses batches as if its disk
 	// were full.
 	claim := cfg.ClaimSpace
-	cfg.ClaimSpace = func(bytes int) bool { return !sm.keysOverflow() && (claim == nil || claim(bytes)) }
+	cfg.ClaimSpace = func(bytes int) bool { return !sm.keys.Overflows() && (claim == nil || claim(bytes)) }
 	cfg.Watched = r.watched
 	cfg.LateCommits = true
 
@@ -237,7 +237,7 @@ func (r *Replica) Close() error {
 
 	// The loop has ended, so this goroutine may use the state machine.
 	r.sm.clearProducerCount()
-	r.sm.closeKeys()
+	r.sm.keys.Close()
 	return r.sm.raft.Log().Close()
 }
 
@@ -272,7 +272,10 @@ func (h *handler) Publish() {
 	sm := r.sm
 
 	sm.syncProducerCount()
-	sm.startDueRunJobs()
+	if sm.keys != nil && sm.raft.Offline() == nil {
+		sm.followPromotion()
+		sm.keys.StartDueJobs()
+	}
 	r.reportResumed()
 	r.reportDeleted()
 	sm.onLogStartMoved()
@@ -287,7 +290,9 @@ func (h *handler) Publish() {
 	if l := sm.shares.leader; l != nil {
 		l.Observe(r.clock.Now(), r.shareLog())
 	}
-	sm.serveInquiries()
+	if sm.keys != nil {
+		sm.keys.ServeInquiries(sm.retryIndex(), sm.highWatermark)
+	}
 	r.startRetryComparisons()
 	r.startResendCheck()
 	r.reportCleaningDue()

@@ -6,6 +6,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 )
 
@@ -70,7 +71,7 @@ func (r *Replica) startResendCheck() {
 
 	c.running = true
 	keys := sm.settings.Keys
-	r.host.RunKeyJob(KeyResend, func() {
+	r.host.RunKeyJob(keydedup.JobResend, func() {
 		original := r.findResent(&e, keys)
 
 		r.loop.Post(func(now time.Time) {

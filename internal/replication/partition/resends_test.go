@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 )
 
@@ -61,13 +62,13 @@ func TestNewEpochWithKnownKeysIsNotCounted(t *testing.T) {
 
 func TestSlowResendCheckDelaysNoBatch(t *testing.T) {
 	c, l := rejectingCluster(t)
-	l.keyJobsHeld[KeyResend] = true
+	l.keyJobsHeld[keydedup.JobResend] = true
 	for epoch := range batch.Epoch(3) {
 		wantReuse(t, l.produce(inEpoch(epoch, "a=1")), batch.Offset(epoch), NotReused)
 		wantReuse(t, l.produce(inEpoch(epoch, "a=1")), batch.Offset(epoch), NotReused)
 	}
 	c.wantResends(0)
 
-	l.keyJobsHeld[KeyResend] = false
+	l.keyJobsHeld[keydedup.JobResend] = false
 	c.wantResends(2)
 }

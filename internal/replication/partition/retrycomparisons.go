@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
@@ -164,8 +165,8 @@ func (r *Replica) startRetryComparisons() {
 	}
 
 	c.running = true
-	rules := retryRules{keys: sm.settings.Keys, scheme: sm.pendingKeys().Scheme()}
-	r.host.RunKeyJob(KeyCompare, func() {
+	rules := retryRules{keys: sm.settings.Keys, scheme: sm.keys.Pending().Scheme()}
+	r.host.RunKeyJob(keydedup.JobCompare, func() {
 		results := make(map[*retryComparison]comparisonResult, len(started))
 		var failure error
 		for i, w := range started {
@@ -243,7 +244,7 @@ func (sm *stateMachine) finishRetryComparisons(now time.Time, results map[*retry
 
 	// The producers' later batches may have waited in the queue for these results.
 	if sm.keys != nil {
-		sm.decideQueued(now)
+		sm.keys.DecideQueued(now)
 	}
 }
 
@@ -283,8 +284,8 @@ func (sm *stateMachine) endCanceledRetryComparisons() {
 		sm.reject(w.s, Ack{Err: ErrCanceled})
 	}
 
-	// The queue may wait for one of them. It goes on later, because decideQueued may be the caller.
+	// The queue may wait for one of them. It goes on later, because DecideQueued may be the caller.
 	if len(canceled) > 0 && sm.keys != nil {
-		sm.raft.Defer(sm.decideQueued)
+		sm.raft.Defer(sm.keys.DecideQueued)
 	}
 }

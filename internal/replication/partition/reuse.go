@@ -3,7 +3,6 @@ package partition
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -54,18 +53,8 @@ func (sm *stateMachine) decideReused(now time.Time, s *Submission, d dedupe.Deci
 		return
 	}
 
-	// The producer's later batches have waited in the queue, and must stay behind this one.
-	k := sm.keys
-	at := slices.IndexFunc(k.queue, func(q *queued) bool { return q.s.identity().ID == s.Header.ProducerID })
-	if at < 0 {
-		at = len(k.queue)
-	}
-	if at == 0 { // the current round did not ask about this batch
-		k.asker.endRound()
-	}
-
 	s.reused = &d
-	k.queue = slices.Insert(k.queue, at, &queued{s: s, arrived: now, keys: s.Keys})
+	sm.keys.EnqueueReused(now, s.keyBatch())
 }
 
 // refuseReused responds to a batch that differs from the original that d names, and cannot be

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -218,14 +219,14 @@ func TestKeysDecideOnReusedSequences(t *testing.T) {
 		stored                string
 	}{
 		{"stored whole", "a=1 b=1", "c=1 d=1", 2, 4, 4, " 2:a=1 3:b=1 4:c=1 5:d=1"},
-		{"partly the same", "a=1 b=1", "b=1 c=1", 2, 4, NoOffset, " 2:a=1 3:b=1 5:c=1"},
+		{"partly the same", "a=1 b=1", "b=1 c=1", 2, 4, keydedup.NoOffset, " 2:a=1 3:b=1 5:c=1"},
 		{"only known keys", "a=1 b=1", "x=1 y=1", 2, 0, 0, " 2:a=1 3:b=1"},
-		{"original rewritten", "x=1 a=1", "x=1 b=1", 2, 4, NoOffset, " 3:a=1 5:b=1"},
-		{"differs only where the original was rewritten", "x=1 a=1", "b=1 a=1", 2, 4, NoOffset, " 3:a=1 4:b=1"},
-		{"conflicts with what was stored", "x=1 a=1", "b=1 a=2", 2, 4, NoOffset, " 3:a=1 4:b=1"},
+		{"original rewritten", "x=1 a=1", "x=1 b=1", 2, 4, keydedup.NoOffset, " 3:a=1 5:b=1"},
+		{"differs only where the original was rewritten", "x=1 a=1", "b=1 a=1", 2, 4, keydedup.NoOffset, " 3:a=1 4:b=1"},
+		{"conflicts with what was stored", "x=1 a=1", "b=1 a=2", 2, 4, keydedup.NoOffset, " 3:a=1 4:b=1"},
 		{"original dropped", "x=1 y=1", "a=1 b=1", 0, 2, 2, " 2:a=1 3:b=1"},
-		{"original dropped without an offset", "y=1 x=1", "y=1 a=1", NoOffset, 2, NoOffset, " 3:a=1"},
-		{"conflicts with a known key", "y=1 x=1", "x=1 y=2", NoOffset, 0, 0, ""},
+		{"original dropped without an offset", "y=1 x=1", "y=1 a=1", keydedup.NoOffset, 2, keydedup.NoOffset, " 3:a=1"},
+		{"conflicts with a known key", "y=1 x=1", "x=1 y=2", keydedup.NoOffset, 0, 0, ""},
 	} {
 		for name, change := range leaderChanges() {
 			t.Run(k.name+"/"+name, func(t *testing.T) {
@@ -270,12 +271,12 @@ func TestReusedSequenceIsNotStoredAfterKeysAreTurnedOff(t *testing.T) {
 	c, l := keysCluster(t, rejectReuse)
 	wantReuse(t, l.produce(recordsOf(7, 0, "a=1")), 0, NotReused)
 
-	l.keyJobsHeld[KeyCompare] = true
+	l.keyJobsHeld[keydedup.JobCompare] = true
 	other := l.submitKeyed(recordsOf(7, 0, "b=1"), -1)
 	c.Run()
 	c.changeKeys(func(s *keyrules.Settings) { *s = keyrules.Settings{} }, l)
 	c.Run()
-	l.keyJobsHeld[KeyCompare] = false
+	l.keyJobsHeld[keydedup.JobCompare] = false
 
 	c.expect(other, -1, ErrSequenceReused)
 	wantRecords(t, l.p, "0:a=1")
@@ -295,7 +296,7 @@ func TestReusedSequenceWithAnotherCountIsOutOfOrder(t *testing.T) {
 func TestReusedSequenceBehindAnUndecidedOriginal(t *testing.T) {
 	c, l := keysCluster(t, rejectReuse)
 	wantAck(t, l.send("x=1"), 0, 0)
-	l.keyJobsHeld[KeyRewrite], l.Frozen = true, true
+	l.keyJobsHeld[keydedup.JobRewrite], l.Frozen = true, true
 
 	original := recordsOf(7, 0, "x=1 a=1")
 	all := []*pending{
@@ -306,7 +307,7 @@ func TestReusedSequenceBehindAnUndecidedOriginal(t *testing.T) {
 		l.submitKeyed(recordsOf(7, 2, "f=1"), -1),
 	}
 	c.Run()
-	l.keyJobsHeld[KeyRewrite] = false
+	l.keyJobsHeld[keydedup.JobRewrite] = false
 	c.Run()
 	wantWaiting(t, all...)
 
@@ -331,9 +332,9 @@ func TestRejectionWaitsForTheOriginal(t *testing.T) {
 // A slow read delays only the retry, which succeeds although the window has moved on meanwhile.
 func TestSlowComparisonDelaysNoOtherBatch(t *testing.T) {
 	c, l := rejectingCluster(t)
-	l.keyJobsHeld[KeyCompare] = true
+	l.keyJobsHeld[keydedup.JobCompare] = true
 	wantReuse(t, l.produce(recordsOf(7, 0, "a=1")), 0, NotReused)
-	if l.keyJobs[KeyCompare] != nil || l.p.sm.retryComparisons != nil {
+	if l.keyJobs[keydedup.JobCompare] != nil || l.p.sm.retryComparisons != nil {
 		t.Fatal("a new batch has caused work for a comparison")
 	}
 
@@ -343,7 +344,7 @@ func TestSlowComparisonDelaysNoOtherBatch(t *testing.T) {
 	}
 	wantWaiting(t, retry)
 
-	l.keyJobsHeld[KeyCompare] = false
+	l.keyJobsHeld[keydedup.JobCompare] = false
 	c.expect(retry, 0, nil)
 }
 
@@ -351,7 +352,7 @@ func TestComparisonEndsWithItsWait(t *testing.T) {
 	c, l := rejectingCluster(t)
 	b := recordsOf(7, 0, "a=1")
 	wantReuse(t, l.produce(b), 0, NotReused)
-	l.keyJobsHeld[KeyCompare] = true
+	l.keyJobsHeld[keydedup.JobCompare] = true
 
 	client := newClaimer(l)
 	client.timeOut(b)

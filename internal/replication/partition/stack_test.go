@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
@@ -70,7 +71,7 @@ type testHost struct {
 	resends                atomic.Int64
 
 	keyBudget *keyindex.Budget
-	keyCounts KeyCounts
+	keyCounts keydedup.Counts
 }
 
 func (h *testHost) DiskFull() bool { return h.full.Load() }

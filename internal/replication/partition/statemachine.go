@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/kafka/lostrange"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
 	"github.com/oncemq/oncemq/internal/replication/sections"
@@ -62,6 +63,7 @@ type stateMachine struct {
 	// clockApplied is when the table got its clock from an entry or a snapshot, or when this
 	// replica started serving if that was later.
 	clockApplied time.Time
+	mirrorClock  mirrorClock
 	// inheritedClock is the log time of the latest clock entry proposed by an earlier leader or
 	// under other settings, or -1.
 	inheritedClock int64
@@ -73,7 +75,7 @@ type stateMachine struct {
 	appendTimes appendTimes
 	// counted is how many of the node's producer count belong to this partition.
 	counted int
-	// rejectedAt has the time of the last localError of each condition. It may be nil.
+	// rejectedAt has the time of the last LocalError of each condition. It may be nil.
 	rejectedAt map[raftgroup.Conditions]time.Time
 	// readErrorPosted limits Replica.noteReadError to one task in the mailbox.
 	readErrorPosted atomic.Bool
@@ -93,7 +95,7 @@ type stateMachine struct {
 	sequenceGaps     reorder.Gaps
 	priorWindows     reorder.PriorTermWindows
 	// keys is nil unless the settings or the log have ever enabled idempotency keys.
-	keys   *keyState
+	keys   *keydedup.State
 	txns   transactions
 	shares shares
 	// claimReserve is raftgroup.Config.ClaimSpace, which reaches below the low-water mark, or nil.
@@ -193,7 +195,7 @@ func (sm *stateMachine) StartServing() {
 	invariant.Check(sm.flight.empty(), "entries of an earlier term in flight when the leader starts serving")
 
 	// The applied state now has all that earlier leaders stored, and decisions start from it.
-	sm.resetPendingKeys()
+	sm.keys.ResetPending()
 	sm.resetPending()
 
 	// Log time continues from the last clock entry. The time since then does not count, which can
@@ -229,7 +231,7 @@ func (sm *stateMachine) StartServing() {
 func (sm *stateMachine) StepDown() {
 	// The batches that still wait for a decision must go to the next leader.
 	sm.abandonRetryComparisons()
-	sm.stopServingKeys()
+	sm.keys.StepDown()
 	sm.rejectParked(raftgroup.ErrNotLeader)
 	sm.shares.stopLeading()
 
@@ -265,10 +267,7 @@ func (sm *stateMachine) Fail(err error) {
 	sm.rejectParked(reason)
 	sm.shares.stopLeading()
 	sm.failRetryComparisons()
-	if sm.keys != nil {
-		sm.failQueued()
-		sm.keys.replier.failAll(sm.raft.OfflineError())
-	}
+	sm.keys.Fail()
 
 	sm.cancelRejectionsAfter(0, sm.raft.OfflineError())
 	sm.failWaitingRetries(reason)
@@ -286,7 +285,7 @@ func (sm *stateMachine) Snapshot() raftgroup.Snapshot {
 		Body:       sm.table.Clone(),
 		Size:       clonedBytes(sm.table),
 	}
-	sm.snapshotKeys(&s)
+	sm.keys.PrepareSnapshot(&s)
 	return s
 }
 
@@ -294,7 +293,7 @@ func (sm *stateMachine) Snapshot() raftgroup.Snapshot {
 func (sm *stateMachine) appliedSections() sections.State {
 	return sections.State{
 		Compaction:   sm.compaction,
-		Keys:         sm.appliedKeys(),
+		Keys:         sm.keys.Applied(),
 		Transactions: sm.txns.applied,
 		Gaps:         sm.offsetGaps,
 		Shares:       sm.shares.applied,
@@ -312,7 +311,9 @@ func (sm *stateMachine) restoreSections(s sections.State) {
 	sm.shares.applied = s.Shares
 	sm.lost = s.Lost
 	sm.appendTimes.recorded = s.AppendTimes
-	sm.restoreKeys(s.Keys)
+	if sm.keys != nil || s.Keys != nil {
+		sm.restoreKeys(s.Keys)
+	}
 }
 
 // A cloned table takes about producerBytes per producer, appendTimesBytes more for each with log

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -185,13 +186,17 @@ func (sm *stateMachine) decideJoined(now time.Time, b parked, ref txn.Ref, stale
 	// The idempotency key of an aborted record would suppress its resend, so a topic has either
 	// keys or transactions.
 	if sm.keys != nil {
-		sm.stageKeySettings()
-		if sm.keys.pending.Enabled() {
+		sm.keys.StageSettings()
+		if sm.keys.Pending().Enabled() {
 			sm.rejectInvalid(now, s, d, ErrKeyedTopic)
 			return
 		}
 	}
-	if !sm.checkKeySource(s, nil) || !sm.ensureProducer(now, s, d) {
+	if err := keydedup.CheckSource(s.KeySource, nil); err != nil {
+		sm.rejectRetriable(s, err)
+		return
+	}
+	if !sm.ensureProducer(now, s, d) {
 		return
 	}
 

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/sections"
@@ -21,14 +22,15 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
-// Errors of submissions and reads, in addition to those of package raftgroup. They may be wrapped.
+// Errors of submissions and reads, in addition to those of packages raftgroup and keydedup. They
+// may be wrapped.
 var (
 	// ErrRejected means that the batch failed the sequence or epoch check. Ack.Decision has the
 	// reason (Kafka error codes 45 and 47).
 	ErrRejected = errors.New("batch rejected")
 	// ErrTooLarge means that the batch exceeds max.message.bytes and is not a retry of a stored
 	// batch (Kafka error code 10).
-	ErrTooLarge = errors.New("batch larger than max.message.bytes")
+	ErrTooLarge = keydedup.ErrTooLarge
 	// ErrTimestamp means that a record violates message.timestamp.before.max.ms or
 	// message.timestamp.after.max.ms, and the batch is not a retry of a stored batch (Kafka error
 	// code 32).
@@ -115,12 +117,12 @@ type Submission struct {
 	// told the client.
 	KnownConflicts wire.Outcomes
 	// Probes is set if the client may not read the topic.
-	Probes ProbeLimit
+	Probes keydedup.ProbeLimit
 	// Transaction must be set for a transactional batch. Such a batch waits as with an Acks of -1.
 	Transaction *txn.Writer
 	Done        Completion
-	// Claim, if set, is the ClaimBytes of the batch plus the KeyClaimBytes of Keys. The partition
-	// releases it as the memory is freed, which may be before or after Done.
+	// Claim, if set, is the ClaimBytes of the batch plus the keydedup.ClaimBytes of Keys. The
+	// partition releases it as the memory is freed, which may be before or after Done.
 	Claim memlimit.Claim
 	// StoredLate, if not nil, is called on the loop goroutine if the batch is stored although Done
 	// gets ErrCanceled. It must not block.
@@ -141,8 +143,6 @@ func (s *Submission) identity() batch.Identity {
 	return s.Header.Identity()
 }
 
-func (s *Submission) unmixed() bool { return s.KeySource != nil && s.KeySource.Unmixed }
-
 // submissionBytes approximates a submission's overhead in the mailbox, in Raft and in flight.
 // Without it, tiny batches would use many times raftgroup.MaxHeldBytes.
 const submissionBytes = 512
@@ -150,7 +150,7 @@ const submissionBytes = 512
 // held returns the bytes that the submission holds at first.
 func (s *Submission) held() int {
 	if s.Keys != nil {
-		return s.Header.Size + submissionBytes + int(KeyClaimBytes(len(s.Keys.List), s.Keys.RawBytes()))
+		return s.Header.Size + submissionBytes + int(keydedup.ClaimBytes(len(s.Keys.List), s.Keys.RawBytes()))
 	}
 	return s.Header.Size + submissionBytes
 }
@@ -162,7 +162,8 @@ func ClaimBytes(size int) int64 { return int64(size) + submissionBytes }
 type Ack struct {
 	// Base is the offset of the batch's first record; for a retry, that of the original. It is -1
 	// if Err is set, and for a success with the reason dedupe.BeforeLeaderChange. For a batch whose
-	// idempotency keys were all stored before, it is the offset of the originals or NoOffset.
+	// idempotency keys were all stored before, it is the offset of the originals or
+	// keydedup.NoOffset.
 	Base batch.Offset
 	// LogStart is the log start offset at the time of the response.
 	LogStart batch.Offset
@@ -183,7 +184,7 @@ type Ack struct {
 	// Reuse says whether the batch has the sequences of one with other records. It is NotReused if
 	// Err is set.
 	Reuse Reuse
-	// Err is nil or an error of this package or of raftgroup, possibly wrapped.
+	// Err is nil or an error of this package, of raftgroup or of keydedup, possibly wrapped.
 	Err error
 }
 
@@ -321,7 +322,7 @@ type Settings struct {
 	// Compaction is the cleanup policy and the settings of log compaction.
 	Compaction Compaction
 	// Keys configures idempotency keys (dedup.*). It must not be enabled while Host.Rules is below
-	// dedupe.Rules2. Its field Hashed is ignored; see KeyHost.HashesPayloads.
+	// dedupe.Rules2. Its field Hashed is ignored; see keydedup.Host.HashesPayloads.
 	Keys keyrules.Settings
 	// KeysRevision is the revision of the topic's settings that Keys is from. Settings in the log
 	// that have a higher one stay in force.
@@ -361,8 +362,8 @@ type Compaction struct {
 // Host is the node that runs a partition. No method may block.
 type Host interface {
 	raftgroup.Host
-	KeyHost
-	TopicHost
+	keydedup.Host
+	keydedup.TopicHost
 	TransactionHost
 
 	// Shares returns what the leader needs for share groups. It is called only after a request to

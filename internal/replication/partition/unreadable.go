@@ -67,7 +67,7 @@ func (p *postponedRetries) holdUp(id batch.Identity, now time.Time) bool {
 // respondUnreadable responds to a batch whose original, which d names, cannot be read.
 func (sm *stateMachine) respondUnreadable(s *Submission, d dedupe.Decision) {
 	switch offline := sm.raft.Offline(); {
-	case !sm.settings.RejectReuse && !sm.pendingKeys().Enabled(): // other records would be acknowledged too
+	case !sm.settings.RejectReuse && !sm.keys.Pending().Enabled(): // other records would be acknowledged too
 		sm.acknowledgeRetry(s, d, ReuseUnknown)
 	case offline != nil && sm.raft.IsReplicated(): // a closed connection makes the client find the next leader
 		sm.reject(s, Ack{Err: fmt.Errorf("%w: %w", raftgroup.ErrStopped, offline)})

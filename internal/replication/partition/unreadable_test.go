@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -69,14 +70,14 @@ func TestOfflineLeaderLeavesTheComparisonToItsSuccessor(t *testing.T) {
 	retry, other := recordsOf(7, 0, "a=1"), recordsOf(7, 0, "b=1")
 	wantReuse(t, l.produce(retry), 0, NotReused)
 
-	l.keyJobsHeld[KeyCompare] = true
+	l.keyJobsHeld[keydedup.JobCompare] = true
 	waiting := l.submit(other, -1)
 	c.Run()
 	l.takeOffline()
 	c.expect(waiting, -1, raftgroup.ErrStopped)
 	wantRetriable(t, l.produce(other), raftgroup.ErrStopped)
 
-	l.keyJobsHeld[KeyCompare] = false
+	l.keyJobsHeld[keydedup.JobCompare] = false
 	l.Kill(true)
 	next := c.leader(l.ID)
 	wantReuseRejected(t, next.produce(other))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 )
 
 // While nothing commits, clients time out and send more batches, and Raft keeps a copy of each. If
@@ -208,11 +209,7 @@ func (sm *stateMachine) endCanceled() {
 	sm.endCanceledRetryComparisons()
 
 	// Undecided batches keep their places as copies.
-	if sm.keys != nil {
-		for _, q := range sm.keys.queue {
-			q.s = detachIfCanceled(q.s)
-		}
-	}
+	sm.keys.EachQueued(func(b *keydedup.Batch) { *b = detachIfCanceled(submissionOf(b)).keyBatch() })
 	sm.txns.eachJoin(func(j *joinCall) {
 		for i := range j.parked {
 			j.parked[i].s = detachIfCanceled(j.parked[i].s)

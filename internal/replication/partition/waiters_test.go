@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
@@ -157,7 +158,7 @@ func TestDetachKeepsEveryFieldOfTheSubmission(t *testing.T) {
 		Batch: []byte{1}, Header: batch.Header{Size: 1}, MinTimestamp: 1, Acks: -1, Term: 1, Keyless: true, Invalid: true,
 		Keys: &keyrules.Keys{}, KeySource: &wire.KeySource{By: "key"}, Claim: claim, StoredLate: func(batch.Header) {},
 		AnySize: true, End: 1, Mirror: unsealed, Transaction: &txn.Writer{}, marker: &txn.Marker{}, reused: &dedupe.Decision{},
-		KnownConflicts: wire.Outcomes{1}, Probes: struct{ ProbeLimit }{},
+		KnownConflicts: wire.Outcomes{1}, Probes: struct{ keydedup.ProbeLimit }{},
 	}
 	detached := reflect.ValueOf(s.Detach()).Elem()
 	for i := range detached.NumField() {

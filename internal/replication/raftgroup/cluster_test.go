@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/catchup"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -132,7 +133,7 @@ type host struct {
 }
 
 func (h host) Background(job func())                    { h.n.Jobs = append(h.n.Jobs, job) }
-func (h host) RunKeyJob(_ partition.KeyJob, job func()) { h.Background(job) }
+func (h host) RunKeyJob(_ keydedup.Job, job func())     { h.Background(job) }
 func (h host) LeadershipChanged(l raftgroup.Leadership) { h.n.led = append(h.n.led, l) }
 func (h host) ReportCorruption(err error)               { h.n.corruptions = append(h.n.corruptions, err) }
 func (h host) DiskFull() bool                           { return h.n.full }

@@ -87,6 +87,17 @@ func (c *Core) AddConditions(source func() Conditions) {
 	c.conditionSources = append(c.conditionSources, source)
 }
 
+// LocalError rejects a request that a replica on another node might accept. A state machine that
+// responds with one should report its Condition for a while.
+type LocalError struct {
+	Err       error
+	Condition Conditions // ProducerLimit or FilesFailing
+}
+
+func (e *LocalError) Error() string { return e.Err.Error() }
+
+func (e *LocalError) Unwrap() error { return e.Err }
+
 // conditions returns the conditions that hold now.
 func (c *Core) conditions() Conditions {
 	set := Diverged.If(c.health.diverged) | Corrupt.If(c.log.Corrupt() || c.catchUp.Withholds())

@@ -26,6 +26,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -155,17 +156,17 @@ var errorCodes = []struct {
 	{partition.ErrKeyless, InvalidRecord},
 	{partition.ErrInvalid, InvalidRecord},
 	{partition.ErrHandedOver, PolicyViolation},
-	{partition.ErrKeyMissing, InvalidRecord},
-	{partition.ErrKeyConflict, InvalidRecord},
+	{keydedup.ErrKeyMissing, InvalidRecord},
+	{keydedup.ErrKeyConflict, InvalidRecord},
 	{keyrules.ErrKeyTooLong, InvalidRecord},
-	{partition.ErrKeysMixed, InvalidRecord},
-	{partition.ErrKeyRecords, InvalidRecord},
+	{keydedup.ErrKeysMixed, InvalidRecord},
+	{keydedup.ErrKeyRecords, InvalidRecord},
 	{keyrules.ErrTooManyKeys, MessageTooLarge},
-	{partition.ErrTooManyKeys, NotEnoughReplicas},
-	{partition.ErrKeysBehind, NotEnoughReplicas},
-	{partition.ErrKeysUnchecked, NotEnoughReplicas},
-	{partition.ErrConflictsUnwritten, NotEnoughReplicas},
-	{partition.ErrProbeLimit, NotEnoughReplicas},
+	{keydedup.ErrTooManyKeys, NotEnoughReplicas},
+	{keydedup.ErrKeysBehind, NotEnoughReplicas},
+	{keydedup.ErrKeysUnchecked, NotEnoughReplicas},
+	{keydedup.ErrConflictsUnwritten, NotEnoughReplicas},
+	{keydedup.ErrProbeLimit, NotEnoughReplicas},
 	{partition.ErrNotJoined, NotEnoughReplicas},
 	{partition.ErrKeyedTopic, InvalidRecord},
 	{partition.ErrEndedTransaction, OutOfOrderSequenceNumber},

@@ -21,6 +21,7 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
@@ -109,19 +110,19 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"partition.ErrInterrupted":         {partition.ErrInterrupted, none},
 		"partition.ErrKeyless":             {partition.ErrKeyless, 87},
 		"partition.ErrHandedOver":          {partition.ErrHandedOver, 44},
-		"partition.ErrKeyMissing":          {partition.ErrKeyMissing, 87},
-		"partition.ErrKeyConflict":         {partition.ErrKeyConflict, 87},
+		"keydedup.ErrKeyMissing":           {keydedup.ErrKeyMissing, 87},
+		"keydedup.ErrKeyConflict":          {keydedup.ErrKeyConflict, 87},
 		"partition.ErrNotJoined":           {partition.ErrNotJoined, 19},
 		"partition.ErrKeyedTopic":          {partition.ErrKeyedTopic, 87},
 		"partition.ErrEndedTransaction":    {partition.ErrEndedTransaction, 45},
 		"partition.ErrSequenceReused":      {partition.ErrSequenceReused, 45},
-		"partition.ErrKeysMixed":           {partition.ErrKeysMixed, 87},
-		"partition.ErrKeyRecords":          {partition.ErrKeyRecords, 87},
-		"partition.ErrTooManyKeys":         {partition.ErrTooManyKeys, 19},
-		"partition.ErrKeysBehind":          {partition.ErrKeysBehind, 19},
-		"partition.ErrKeysUnchecked":       {partition.ErrKeysUnchecked, 19},
-		"partition.ErrProbeLimit":          {partition.ErrProbeLimit, 19},
-		"partition.ErrConflictsUnwritten":  {partition.ErrConflictsUnwritten, 19},
+		"keydedup.ErrKeysMixed":            {keydedup.ErrKeysMixed, 87},
+		"keydedup.ErrKeyRecords":           {keydedup.ErrKeyRecords, 87},
+		"keydedup.ErrTooManyKeys":          {keydedup.ErrTooManyKeys, 19},
+		"keydedup.ErrKeysBehind":           {keydedup.ErrKeysBehind, 19},
+		"keydedup.ErrKeysUnchecked":        {keydedup.ErrKeysUnchecked, 19},
+		"keydedup.ErrProbeLimit":           {keydedup.ErrProbeLimit, 19},
+		"keydedup.ErrConflictsUnwritten":   {keydedup.ErrConflictsUnwritten, 19},
 		"partition.ErrTimestamp":           {partition.ErrTimestamp, 32},
 		"partition.ErrInvalid":             {partition.ErrInvalid, 87},
 		"raftgroup.ErrOffline":             {raftgroup.ErrOffline, 56},

@@ -155,7 +155,7 @@ func missingRecords(from, to batch.Sequence) string {
 	return "1 record before it is missing"
 }
 
-// MsgKeyDuplicate is the record error of partition.ErrKeysMixed.
+// MsgKeyDuplicate is the record error of keydedup.ErrKeysMixed.
 const MsgKeyDuplicate = "this record is a duplicate"
 
 // MsgKeyConflict is the record error that tells a conflict from other causes of INVALID_RECORD.

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/security"
@@ -96,7 +97,7 @@ type Topics interface {
 	Partition(topic [16]byte, index int32) (Partition, bool)
 	// KeyCounts returns what this node has counted about a partition's idempotency keys as its
 	// leader. It is cheap.
-	KeyCounts(topic [16]byte, index int32) partition.KeyCounts
+	KeyCounts(topic [16]byte, index int32) keydedup.Counts
 	// Leadership returns what this node knows about a partition's leader. It is cheap.
 	Leadership(topic *metadata.Topic, partition int32) Leadership
 	// ElectLeader transfers leadership to the partition's first replica and waits until it leads.
@@ -163,7 +164,7 @@ type Partition interface {
 	// OpenTransactions returns the open transactions, ascending by producer ID.
 	OpenTransactions(ctx context.Context) ([]txn.Open, error)
 	// LookUpKey returns where the confirmed leader holds an idempotency key, or nil if it does not.
-	LookUpKey(ctx context.Context, key []byte) (*partition.HeldKey, error)
+	LookUpKey(ctx context.Context, key []byte) (*keydedup.HeldKey, error)
 	// Shares must not be used before the cluster has version 4.
 	Shares() Shares
 	// Size returns the replica's size on disk in bytes.

@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -253,7 +254,7 @@ var errorLabels = []struct {
 	{partition.ErrTooLarge, batchLabels{"refused", "too_large"}},
 	{partition.ErrTimestamp, batchLabels{"refused", "invalid_timestamp"}},
 	{partition.ErrKeyless, batchLabels{"refused", "invalid_record"}},
-	{partition.ErrKeyRecords, batchLabels{"refused", "invalid_record"}},
+	{keydedup.ErrKeyRecords, batchLabels{"refused", "invalid_record"}},
 	{keyrules.ErrKeyTooLong, batchLabels{"refused", "invalid_record"}},
 	{partition.ErrKeyedTopic, batchLabels{"refused", "invalid_record"}},
 	{partition.ErrSequenceReused, batchLabels{"out_of_order", "reused"}},
@@ -264,13 +265,13 @@ var errorLabels = []struct {
 	{txn.ErrInvalidState, batchLabels{"refused", "transactional"}},
 	{txn.ErrTooManyParticipants, batchLabels{"refused", "transactional"}},
 	{partition.ErrNotJoined, batchLabels{"postponed", "transaction_unconfirmed"}},
-	{partition.ErrKeyMissing, batchLabels{"refused", "missing_key"}},
-	{partition.ErrKeyConflict, keyConflict},
-	{partition.ErrTooManyKeys, batchLabels{"postponed", "too_many_keys"}},
-	{partition.ErrKeysBehind, batchLabels{"postponed", "keys_behind"}},
-	{partition.ErrKeysUnchecked, batchLabels{"postponed", "keys_unavailable"}},
-	{partition.ErrConflictsUnwritten, batchLabels{"postponed", "dead_letters"}},
-	{partition.ErrProbeLimit, batchLabels{"postponed", "probe_limit"}},
+	{keydedup.ErrKeyMissing, batchLabels{"refused", "missing_key"}},
+	{keydedup.ErrKeyConflict, keyConflict},
+	{keydedup.ErrTooManyKeys, batchLabels{"postponed", "too_many_keys"}},
+	{keydedup.ErrKeysBehind, batchLabels{"postponed", "keys_behind"}},
+	{keydedup.ErrKeysUnchecked, batchLabels{"postponed", "keys_unavailable"}},
+	{keydedup.ErrConflictsUnwritten, batchLabels{"postponed", "dead_letters"}},
+	{keydedup.ErrProbeLimit, batchLabels{"postponed", "probe_limit"}},
 	{partition.ErrOutOfRange, batchLabels{"postponed", "mirror_offset"}},
 	{raftgroup.ErrLeadershipLost, batchLabels{"uncertain", "leadership_lost"}},
 	{partition.ErrOriginalUnreadable, batchLabels{"uncertain", "original_unreadable"}},
@@ -348,7 +349,7 @@ func (m *Metrics) CountBatch(h *batch.Header, ack *partition.Ack) {
 		} else {
 			m.CountStored(*h)
 		}
-	case errors.Is(ack.Err, partition.ErrKeysMixed): // its parts count
+	case errors.Is(ack.Err, keydedup.ErrKeysMixed): // its parts count
 	case errors.Is(ack.Err, partition.ErrRejected):
 		m.byReason[ack.Decision.Reason].Inc()
 	default:

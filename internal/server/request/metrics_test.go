@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
@@ -42,10 +43,10 @@ func TestEveryReasonHasDistinctLabels(t *testing.T) {
 // The alert OnceMQBatchesPostponed depends on the verdict.
 func TestErrorsOfTopicScopeHaveLabels(t *testing.T) {
 	for err, want := range map[error]batchLabels{
-		partition.ErrKeysUnchecked:      {"postponed", "keys_unavailable"},
-		partition.ErrConflictsUnwritten: {"postponed", "dead_letters"},
+		keydedup.ErrKeysUnchecked:       {"postponed", "keys_unavailable"},
+		keydedup.ErrConflictsUnwritten:  {"postponed", "dead_letters"},
 		partition.ErrOriginalUnreadable: {"uncertain", "original_unreadable"},
-		partition.ErrProbeLimit:         {"postponed", "probe_limit"},
+		keydedup.ErrProbeLimit:          {"postponed", "probe_limit"},
 		keyrules.ErrKeyTooLong:          {"refused", "invalid_record"},
 	} {
 		m := NewMetrics(nil)

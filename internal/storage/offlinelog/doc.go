@@ -3,7 +3,8 @@
 //
 // Inspect reports corruption and what its removal would cost, OpenReadOnly reads around it, and
 // DiscardCorrupt gives up the records that it has destroyed. Settle and PatchKeyRuns repair what is
-// derived from the entries, and AppendBatches and RaiseWatermarks add to the log of an only replica.
+// derived from the entries, and AppendBatches and RaiseWatermarks add to the log of an only
+// replica.
 //
 // This package decides what changes, and in which order. It reaches the group through
 // raftlog.Closed, which has the steps that raftlog.OpenGroup shares or must finish after a crash.

@@ -89,8 +89,9 @@ func (c Closed) Append(entries []seglog.Entry) error {
 	return nil
 }
 
-// Amend opens a group that has a loss file for the duration of amend. That gets the newest snapshot,
-// the index of the last entry, and a function like Append that does not move the recovery point.
+// Amend opens a group that has a loss file for the duration of amend. That gets the newest
+// snapshot, the index of the last entry, and a function like Append that does not move the recovery
+// point.
 func (c Closed) Amend(amend func(snap snapshot.Snapshot, last raftid.Index, add func([]seglog.Entry) error) error) error {
 	l := &Log{cfg: Config(c), group: c.Identity.Group}
 	_, err := l.load()

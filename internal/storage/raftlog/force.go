@@ -131,8 +131,8 @@ func soleVoterEntries(cfg Config, term batch.Term) ([]seglog.Entry, error) {
 // replayMembers returns the membership at the end of a log, and whether any entry after the newest
 // snapshot has changed it.
 //
-// A snapshot that offlinelog.DiscardCorrupt has made up may not fit the entries after it. It is then
-// rewritten with PlaceholderMembers.
+// A snapshot that offlinelog.DiscardCorrupt has made up may not fit the entries after it. It is
+// then rewritten with PlaceholderMembers.
 func replayMembers(cfg Config) (_ snapshot.Members, changed bool, _ error) {
 	var changes memberChanges
 	snap, err := ReadGroup(cfg, changes.add)

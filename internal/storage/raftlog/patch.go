@@ -242,9 +242,10 @@ func (l *Log) removeSnapshot(index raftid.Index) error {
 	return err
 }
 
-// MayPatchKeyRuns reports whether the log seems to have all the keys that still count in its corrupt
-// runs, so that it is worth closing for offlinelog.PatchKeyRuns. It verifies the runs whose keys the
-// log lacks, and any error counts as no. floor is as for that call. It is safe for concurrent use.
+// MayPatchKeyRuns reports whether the log seems to have all the keys that still count in its
+// corrupt runs, so that it is worth closing for offlinelog.PatchKeyRuns. It verifies the runs whose
+// keys the log lacks, and any error counts as no. floor is as for that call. It is safe for
+// concurrent use.
 func (l *Log) MayPatchKeyRuns(ctx context.Context, floor func([]byte) batch.Offset) bool {
 	found, err := findSnapshots(l.cfg)
 	if err != nil || l.segments.Corrupt() {
@@ -264,7 +265,8 @@ func (l *Log) MayPatchKeyRuns(ctx context.Context, floor func([]byte) batch.Offs
 	})
 }
 
-// learnedBelow returns the end of the keys that the partition has learned, which have no keys frames.
+// learnedBelow returns the end of the keys that the partition has learned, which have no keys
+// frames.
 func (l *Log) learnedBelow() (end batch.Offset, _ error) {
 	indexes, err := l.segments.FrameIndexes(seglog.KindKeySettings, 0, l.segments.LastIndex(), math.MaxInt)
 	if err != nil {

@@ -118,8 +118,8 @@ func (l *Log) MissingSnapshots() []raftid.Index {
 }
 
 // LacksStart reports whether no snapshot precedes the first records of a log that was just opened;
-// see offlinelog.Inspection.LacksStart. Unless verify is set it reads nothing, and so takes a corrupt
-// snapshot for valid.
+// see offlinelog.Inspection.LacksStart. Unless verify is set it reads nothing, and so takes a
+// corrupt snapshot for valid.
 func (l *Log) LacksStart(verify bool) bool {
 	if verify {
 		_, _ = l.oldestSnapshot() // which drops the corrupt ones from the set

@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -137,7 +138,7 @@ func (n *Node) ServesAsFollower(node int32) bool { return n.Up(node) }
 func (n *Node) ReadsHung() bool { return n.Hung.Load() }
 
 // KeyCounts implements request.Node. Its partitions count nothing.
-func (n *Node) KeyCounts([16]byte, int32) partition.KeyCounts { return partition.KeyCounts{} }
+func (n *Node) KeyCounts([16]byte, int32) keydedup.Counts { return keydedup.Counts{} }
 
 // Disk implements request.Node.
 func (n *Node) Disk() request.Disk { return request.Disk{Dir: "/data", Usable: 5, Total: 9} }

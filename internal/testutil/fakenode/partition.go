@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
@@ -159,9 +160,9 @@ func (p *Partition) Producers(context.Context) (partition.Producers, error) {
 
 // LookUpKey implements request.Partition. The partition holds each key that is a decimal number, at
 // that offset and for another minute.
-func (p *Partition) LookUpKey(ctx context.Context, key []byte) (held *partition.HeldKey, _ error) {
+func (p *Partition) LookUpKey(ctx context.Context, key []byte) (held *keydedup.HeldKey, _ error) {
 	if offset, err := strconv.Atoi(string(key)); err == nil {
-		held = &partition.HeldKey{Offset: batch.Offset(offset), Remaining: time.Minute}
+		held = &keydedup.HeldKey{Offset: batch.Offset(offset), Remaining: time.Minute}
 	}
 	return held, p.ReadIndex(ctx)
 }

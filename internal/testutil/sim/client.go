@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
@@ -334,8 +335,8 @@ func outcome(ack partition.Ack) string {
 		return "response: " + ack.Decision.Outcome.String()
 	case errors.Is(ack.Err, partition.ErrRejected):
 		return "response: " + ack.Decision.Reason.String()
-	case errors.Is(ack.Err, partition.ErrTooManyKeys):
-		return "response: " + partition.ErrTooManyKeys.Error()
+	case errors.Is(ack.Err, keydedup.ErrTooManyKeys):
+		return "response: " + keydedup.ErrTooManyKeys.Error()
 	default:
 		text, _, _ := strings.Cut(ack.Err.Error(), ":")
 		return "response: " + text

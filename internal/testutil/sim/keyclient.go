@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
@@ -233,21 +234,21 @@ func (w *world) checkKeyedAck(leader *member, a *attempt) {
 // onKeyError handles the errors of idempotency keys, and returns false for any other.
 func (c *producer) onKeyError(s *sentBatch, err error) bool {
 	switch oversized := s.keyed != nil && s.keyed.oversized && errors.Is(err, partition.ErrTooLarge); {
-	case errors.Is(err, partition.ErrTooManyKeys):
+	case errors.Is(err, keydedup.ErrTooManyKeys):
 		c.world.counts[keysFull]++
 		c.failed(s)
-	case errors.Is(err, partition.ErrKeysBehind):
+	case errors.Is(err, keydedup.ErrKeysBehind):
 		c.failed(s)
-	case errors.Is(err, partition.ErrKeysUnchecked), errors.Is(err, partition.ErrConflictsUnwritten):
-		c.world.countIf(keysUnchecked, errors.Is(err, partition.ErrKeysUnchecked) && !c.world.healed)
+	case errors.Is(err, keydedup.ErrKeysUnchecked), errors.Is(err, keydedup.ErrConflictsUnwritten):
+		c.world.countIf(keysUnchecked, errors.Is(err, keydedup.ErrKeysUnchecked) && !c.world.healed)
 		c.failed(s)
-	case errors.Is(err, partition.ErrKeyMissing), errors.Is(err, partition.ErrKeyConflict), oversized:
+	case errors.Is(err, keydedup.ErrKeyMissing), errors.Is(err, keydedup.ErrKeyConflict), oversized:
 		c.world.countIf(keysRejected, !oversized)
 		c.world.countIf(conflictsOversized, oversized)
 		if s.done && c.idempotent || !oversized && !c.spec.ledger.keys.everRejects(s.keyed) {
 			c.world.fail("group %d: send %d was wrongly rejected: %v", c.spec.group, s.keyed.number, err)
 		}
-		if named, ok := errors.AsType[*partition.RecordsError](err); ok && !s.keyed.conflictStored[named.Deltas[0]] {
+		if named, ok := errors.AsType[*keydedup.RecordsError](err); ok && !s.keyed.conflictStored[named.Deltas[0]] {
 			c.world.fail("group %d: send %d is rejected before the copy of its record %d", c.spec.group, s.keyed.number, named.Deltas[0])
 		}
 		if !c.idempotent {

@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
@@ -111,14 +112,14 @@ func (w *world) extractKeys(replica *partition.Replica, s *partition.Submission)
 	}
 }
 
-// RunKeyJob implements partition.KeyHost. The jobs do not wait for each other.
-func (h *host) RunKeyJob(kind partition.KeyJob, run func()) {
+// RunKeyJob implements keydedup.Host. The jobs do not wait for each other.
+func (h *host) RunKeyJob(kind keydedup.Job, run func()) {
 	m, w := h.member, h.member.process.node.world
-	writes, delay := kind == partition.KeyFlush || kind == partition.KeyMerge, w.swarm.Flush
+	writes, delay := kind == keydedup.JobFlush || kind == keydedup.JobMerge, w.swarm.Flush
 	if writes {
 		delay = w.swarm.Job
 	}
-	if kind == partition.KeyInquiry && w.fault(w.swarm.RoundFaults/2) { // the search outlasts its term
+	if kind == keydedup.JobInquiry && w.fault(w.swarm.RoundFaults/2) { // the search outlasts its term
 		delay = 300 * time.Millisecond
 		w.after(2*w.swarm.Latency, func() { w.bounce(m) })
 	}
@@ -129,13 +130,13 @@ func (h *host) RunKeyJob(kind partition.KeyJob, run func()) {
 		case p.node.stalled:
 			p.later(tickTime, begin)
 		default:
-			w.countIf(runsRead, kind == partition.KeyLookup)
-			w.countIf(runsSearched, kind == partition.KeyInquiry)
+			w.countIf(runsRead, kind == keydedup.JobLookup)
+			w.countIf(runsSearched, kind == keydedup.JobInquiry)
 			if writes {
 				w.strikeRun(p)
 			}
 			run()
-			if kind != partition.KeyCompare && kind != partition.KeyResend && kind != partition.KeyDigest { // partitions without keys have those too
+			if kind != keydedup.JobCompare && kind != keydedup.JobResend && kind != keydedup.JobDigest { // partitions without keys have those too
 				m.checkRuns()
 			}
 			p.wake()
@@ -176,13 +177,13 @@ func (w *world) strikeFrame(from *process, m *pb.Message) {
 
 var keyCodecs keyrules.Codecs
 
-// KeyCodecs implements partition.KeyHost.
+// KeyCodecs implements keydedup.Host.
 func (h *host) KeyCodecs() *keyrules.Codecs { return &keyCodecs }
 
-// KeyMergePause implements partition.KeyHost.
+// KeyMergePause implements keydedup.Host.
 func (h *host) KeyMergePause() func() error { return nil }
 
-// KeyBudget implements partition.KeyHost.
+// KeyBudget implements keydedup.Host.
 func (h *host) KeyBudget() *keyindex.Budget {
 	p := h.member.process
 	if p.keyBudget == nil {
@@ -191,7 +192,7 @@ func (h *host) KeyBudget() *keyindex.Budget {
 	return p.keyBudget
 }
 
-// NewKeySecret implements partition.KeyHost. With topic scope, most partitions share one.
+// NewKeySecret implements keydedup.Host. With topic scope, most partitions share one.
 func (h *host) NewKeySecret() (secret keyrules.Secret) {
 	w := h.member.process.node.world
 	if w.sharingKeys() && w.chance(700) {
@@ -204,19 +205,19 @@ func (h *host) NewKeySecret() (secret keyrules.Secret) {
 	return secret
 }
 
-// ReplicatesKeyCounts implements partition.KeyHost.
+// ReplicatesKeyCounts implements keydedup.Host.
 func (h *host) ReplicatesKeyCounts() bool {
 	n := h.member.process.node
 	return n.world.now >= n.world.swarm.CountFrom*time.Duration(n.id)
 }
 
-// HashesPayloads implements partition.KeyHost. The nodes learn of the cluster version one by one.
+// HashesPayloads implements keydedup.Host. The nodes learn of the cluster version one by one.
 func (h *host) HashesPayloads() bool {
 	n := h.member.process.node
 	return n.world.now >= (n.world.swarm.CountFrom+n.world.swarm.HashFrom)*time.Duration(n.id)
 }
 
-// DigestKind implements partition.KeyHost. Cluster version 5 follows version 4.
+// DigestKind implements keydedup.Host. Cluster version 5 follows version 4.
 func (h *host) DigestKind() keyrules.DigestKind {
 	n := h.member.process.node
 	if n.world.now < (n.world.swarm.CountFrom+2*n.world.swarm.HashFrom)*time.Duration(n.id) {
@@ -225,8 +226,8 @@ func (h *host) DigestKind() keyrules.DigestKind {
 	return keyrules.DigestOfKeys
 }
 
-// LearnsKeys implements partition.KeyHost. The simulated topic is no mirror.
+// LearnsKeys implements keydedup.Host. The simulated topic is no mirror.
 func (h *host) LearnsKeys() bool { return false }
 
-// CountKeys implements partition.KeyHost.
-func (h *host) CountKeys(partition.KeyCounts) {}
+// CountKeys implements keydedup.Host.
+func (h *host) CountKeys(keydedup.Counts) {}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
@@ -178,7 +179,7 @@ func (w *world) lookUpKey(m *member, key []byte) {
 	if w.closing || w.resting || w.lulled() || !m.known() || len(key) == 0 {
 		return
 	}
-	var held *partition.HeldKey
+	var held *keydedup.HeldKey
 	var err error
 	began := w.trace.steps
 	w.calls.begin(m.process, time.Second, func(ctx context.Context) { held, err = m.partition.LookUpKey(ctx, key) }, func() {

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
-	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
@@ -74,7 +74,7 @@ func (d *topicDrill) race() {
 // outage checks that an outage costs one timeout, and rejects only the batches that depend on it.
 func (d *topicDrill) outage() {
 	w, stored := d.world, d.store()
-	want, dependent, independent := partition.ErrConflictsUnwritten, stored.changed(0), d.newMessage()
+	want, dependent, independent := keydedup.ErrConflictsUnwritten, stored.changed(0), d.newMessage()
 	switch w.rng.IntN(3) {
 	case 0:
 		w.topic.conflictsFail = math.MaxInt64
@@ -82,7 +82,7 @@ func (d *topicDrill) outage() {
 		w.topic.conflictsHang = math.MaxInt64
 	default:
 		w.topic.silent = d.other
-		want, dependent, independent = partition.ErrKeysUnchecked, d.newMessage(), stored
+		want, dependent, independent = keydedup.ErrKeysUnchecked, d.newMessage(), stored
 	}
 	first := d.send(d.own, dependent)
 	d.wait(keyround.Timeout)
@@ -175,7 +175,7 @@ func (d *topicDrill) shrinkISR() {
 	original := d.send(d.own, m)
 	d.wait(2 * tickTime)
 	leader.raft.ReportNodeDown(d.own.deaf)
-	d.expect("a copy of a record with too few replicas", partition.ErrKeysUnchecked, promptly, d.send(d.other, m))
+	d.expect("a copy of a record with too few replicas", keydedup.ErrKeysUnchecked, promptly, d.send(d.other, m))
 	d.own.deaf = 0
 	d.expect("a batch that has waited for a follower", nil, drillMax, original)
 	d.awaitISR()
@@ -227,7 +227,7 @@ func (d *topicDrill) leaveTopicScope() {
 	w.topic.silent = d.other
 	d.switchHeader()
 	d.announce()
-	d.expect("a batch in an outage", partition.ErrKeysUnchecked, keyround.Timeout+promptly, d.send(d.own, d.newMessage()))
+	d.expect("a batch in an outage", keydedup.ErrKeysUnchecked, keyround.Timeout+promptly, d.send(d.own, d.newMessage()))
 	d.settings.Partitions, w.topic.silent = 0, nil
 	d.announce()
 	w.scheduleMaintenance(raftgroup.TaskExpireProducers)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
@@ -14,10 +15,10 @@ import (
 
 var errConflicts = errors.New("injected failure of the dead letters")
 
-// Partition implements partition.TopicHost.
+// Partition implements keydedup.TopicHost.
 func (h *host) Partition() int32 { return h.member.spec.id().Partition }
 
-// After implements partition.TopicHost.
+// After implements keydedup.TopicHost.
 func (h *host) After(d time.Duration, f func()) {
 	h.member.process.later(d, func() {
 		f()
@@ -39,7 +40,7 @@ type keyCall struct {
 	done    func([]keyround.Reply) // nil once the call has ended
 }
 
-// QueryKeys implements partition.TopicHost.
+// QueryKeys implements keydedup.TopicHost.
 func (h *host) QueryKeys(q keyround.Query, to []int32, done func([]keyround.Reply)) {
 	m, w := h.member, h.member.process.node.world
 	c := &keyCall{
@@ -152,8 +153,8 @@ func (w *world) carryCall(from, to *process, fail, deliver func()) {
 // lateness draws the delay of a slow message. A few outlast keyround.Timeout.
 func (w *world) lateness() time.Duration { return w.between(0, 4*time.Second>>w.rng.IntN(10)) }
 
-// WriteConflicts implements partition.TopicHost. A write that fails may still be committed.
-func (h *host) WriteConflicts(c partition.Conflicts, done func(error)) {
+// WriteConflicts implements keydedup.TopicHost. A write that fails may still be committed.
+func (h *host) WriteConflicts(c keydedup.Conflicts, done func(error)) {
 	m, w := h.member, h.member.process.node.world
 	s := m.spec.ledger.keys.sendOf(c.Batch, c.Header)
 	delay, err := w.between(0, 4*w.swarm.Latency), error(nil)

@@ -8,9 +8,9 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	kafkarecord "github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
-	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // This file relates the key models of a topic's partitions, and checks that no partition adds a key
@@ -159,7 +159,7 @@ func (c *keyCall) checkReply(m *member, reply keyround.Reply) {
 }
 
 // checkLookup checks the result of a LookUpKey call that began in an event.
-func (m *member) checkLookup(key []byte, began int, held *partition.HeldKey) {
+func (m *member) checkLookup(key []byte, began int, held *keydedup.HeldKey) {
 	w, k := m.process.node.world, m.spec.ledger.keys
 	switch {
 	case held != nil:
@@ -201,7 +201,7 @@ func (k *keyModel) sendOf(data []byte, h batch.Header) *keyedSend {
 }
 
 // commitConflicts checks and stores the conflicts that a replica has written for a send.
-func (m *member) commitConflicts(s *keyedSend, c partition.Conflicts) {
+func (m *member) commitConflicts(s *keyedSend, c keydedup.Conflicts) {
 	w := m.process.node.world
 	if c.Rejected && s.oneWay {
 		w.fail("group %d: the conflicts of send %d are marked as rejected, but it has acks=0", m.spec.group, s.number)

@@ -20,7 +20,7 @@ var removals = map[string][]string{
 // from noticing that. Settings cannot do so, because the relay does not resend to a topic that
 // reports no keys or a short window.
 var keylessEdits = planted.Bug{
-	{File: "internal/replication/partition/mirror.go", Old: "if s.Header.Control() ||", New: "if true ||"},
+	{File: "internal/replication/keydedup/mirror.go", Old: "if b.Header.Control() ||", New: "if true ||"},
 	{File: "internal/mirror/comparison.go", Old: "{adminapi.KeysDiffer, c.compareKeys},", New: ""},
 }
 

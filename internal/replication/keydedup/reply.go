@@ -1,7 +1,8 @@
-package partition
+package keydedup
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -17,25 +18,25 @@ import (
 // runs, confirms its leadership meanwhile if that is needed, and then responds within one turn. It
 // never waits for its own queue, because that may be waiting for the partition that asks.
 //
-// Replica posts each request to the loop as an inquiry, and keyReplier takes it from there.
+// The partition posts each request to the loop as an Inquiry, and keyReplier takes it from there.
 
 const (
-	// maxInquiryBytes limits the inquiries that wait in one partition. Each counts inquiryBytes,
+	// MaxInquiryBytes limits the inquiries that wait in one partition. Each counts inquiryBytes,
 	// and for each key its length and inquiryKeyBytes.
-	maxInquiryBytes = 32 << 20
+	MaxInquiryBytes = 32 << 20
 	inquiryBytes    = 4 << 10
 	inquiryKeyBytes = 48
 	// maxLoopInquiryBytes is the largest inquiry that is hashed on the loop goroutine.
 	maxLoopInquiryBytes = 32 << 10
 )
 
-// inquiry is a call of CheckKeys or LookUpKey.
-type inquiry struct {
+// Inquiry is the query of another partition or the lookup of a client.
+type Inquiry struct {
 	// query has only Keys for a lookup.
 	query keyround.Query
 	// respond is called in every turn in which the inquiry is searched and awaits no confirmation,
 	// until it returns true. Otherwise fail is called.
-	respond func(*keyReplier, *inquiry) bool
+	respond func(*keyReplier, *Inquiry) bool
 	fail    func(error)
 
 	admitted     time.Time
@@ -48,22 +49,6 @@ type inquiry struct {
 	err                                    error
 }
 
-// CheckKeys replies to the query of another partition of the topic. It does not block. It calls
-// done once, on the loop goroutine or before it returns, and done must not block either. A slow
-// disk can delay that without limit.
-func (r *Replica) CheckKeys(q keyround.Query, done func(keyround.Reply)) {
-	if reply := r.peekReply(&q); reply.OK {
-		done(reply)
-		return
-	}
-
-	r.inquire(&inquiry{
-		query:   q,
-		respond: func(rp *keyReplier, in *inquiry) bool { return rp.respondToQuery(in, done) },
-		fail:    func(error) { done(keyround.Reply{}) },
-	})
-}
-
 // HeldKey describes an idempotency key that a partition holds.
 type HeldKey struct {
 	// Offset is that of the key's record, which may have been deleted since.
@@ -72,135 +57,122 @@ type HeldKey struct {
 	Remaining time.Duration
 }
 
-// LookUpKey returns where a confirmed leader holds an idempotency key, or nil if it does not, as
-// always with dedup.by=content. It waits while the key's batch is in flight. The errors are
-// ErrNotEnoughReplicas, ErrKeysBehind, the context's error, and those of package raftgroup.
-func (r *Replica) LookUpKey(ctx context.Context, key []byte) (*HeldKey, error) {
-	var held *HeldKey
-	sm := r.sm
-	ended := make(chan error, 1)
+// NewQuery returns the inquiry for another partition of the topic. done is called once, with the
+// zero Reply after a failure.
+func NewQuery(q keyround.Query, done func(keyround.Reply)) *Inquiry {
+	return &Inquiry{
+		query:   q,
+		bytes:   inquirySize(q.Keys),
+		respond: func(rp *keyReplier, in *Inquiry) bool { return rp.respondToQuery(in, done) },
+		fail:    func(error) { done(keyround.Reply{}) },
+	}
+}
 
-	respond := func(rp *keyReplier, in *inquiry) bool {
+// ErrUnreplicated means that a key's record is on too few replicas to tell a client about it.
+var ErrUnreplicated = errors.New("the idempotency key is on fewer replicas than min.insync.replicas")
+
+// NewLookup returns the inquiry for a client, which waits while the key's batch is in flight.
+// Unless ctx ends first, done is called once, with nil if the partition does not hold the key.
+func NewLookup(ctx context.Context, key []byte, done func(*HeldKey, error)) *Inquiry {
+	respond := func(rp *keyReplier, in *Inquiry) bool {
 		switch f := rp.findInLog(in, 0); f.State {
 		case keyround.Busy:
 			return ctx.Err() != nil // try again in the next turn, unless the caller has left
 		case keyround.Unavailable:
-			ended <- ErrNotEnoughReplicas
-			return true
+			done(nil, ErrUnreplicated)
 		case keyround.Stored:
-			held = &HeldKey{Offset: f.Offset, Remaining: sm.keys.pending.Remaining(f.Offset, sm.logTime(sm.raft.Now()))}
+			done(&HeldKey{Offset: f.Offset, Remaining: rp.keys.pending.Remaining(f.Offset, rp.partition.LogTime(rp.raft.Now()))}, nil)
+		default:
+			done(nil, nil)
 		}
-		ended <- nil
 		return true
 	}
-	r.inquire(&inquiry{
-		query:   keyround.Query{Keys: [][]byte{slices.Clone(key)}},
+
+	keys := [][]byte{slices.Clone(key)}
+	return &Inquiry{
+		query:   keyround.Query{Keys: keys},
+		bytes:   inquirySize(keys),
 		respond: respond,
-		fail:    func(err error) { ended <- err },
-	})
-
-	select {
-	case err := <-ended:
-		return held, err
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+		fail:    func(err error) { done(nil, err) },
 	}
 }
 
-// inquire passes an inquiry to the loop goroutine, or fails it.
-func (r *Replica) inquire(in *inquiry) {
-	if r.loop == nil {
-		in.fail(r.offline())
-		return
+func inquirySize(keys [][]byte) int {
+	bytes := inquiryBytes
+	for _, key := range keys {
+		bytes += inquiryKeyBytes + len(key)
 	}
-
-	in.bytes = inquiryBytes
-	for _, key := range in.query.Keys {
-		in.bytes += inquiryKeyBytes + len(key)
-	}
-	if r.postedInquiryBytes.Load() >= maxInquiryBytes {
-		in.fail(ErrKeysBehind)
-		return
-	}
-
-	r.postedInquiryBytes.Add(int64(in.bytes))
-	posted := r.loop.Post(func(now time.Time) {
-		r.postedInquiryBytes.Add(-int64(in.bytes))
-		if err := r.sm.admitInquiry(now, in); err != nil {
-			in.fail(err)
-		}
-	})
-	if !posted {
-		r.postedInquiryBytes.Add(-int64(in.bytes))
-		in.fail(raftgroup.ErrStopped)
-	}
+	return bytes
 }
 
-// admitInquiry passes an inquiry to the keyReplier if this replica leads and has idempotency keys.
-func (sm *stateMachine) admitInquiry(now time.Time, in *inquiry) error {
-	sm.raft.SetNow(now)
-	if err := sm.raft.CheckReady(); err != nil {
+// Bytes returns what the inquiry counts toward MaxInquiryBytes.
+func (in *Inquiry) Bytes() int64 { return int64(in.bytes) }
+
+// Fail ends an inquiry that Admit has not accepted.
+func (in *Inquiry) Fail(err error) { in.fail(err) }
+
+// Admit accepts an inquiry if this replica leads and has idempotency keys.
+func (k *State) Admit(now time.Time, in *Inquiry) error {
+	if err := k.raft.CheckReady(); err != nil {
 		return err
 	}
 
-	if sm.keys != nil && !sm.host.MetadataStale() { // a partition without batches must learn new settings too
-		sm.stageKeySettings()
-		sm.proposeStaged()
+	if !k.host.MetadataStale() { // a partition without batches must learn new settings too
+		k.StageSettings()
+		k.partition.Propose()
 	}
-	if !sm.pendingKeys().Enabled() {
-		return errKeySource
+	if !k.pending.Enabled() {
+		return ErrSource
 	}
-	return sm.keys.replier.admit(now, in)
+	return k.replier.admit(now, in)
 }
 
-// serveInquiries runs at the end of each turn.
-func (sm *stateMachine) serveInquiries() {
-	if sm.keys == nil || !sm.raft.Ready() {
+// ServeInquiries must run at the end of each turn. The entries up to enough are on
+// min.insync.replicas replicas.
+func (k *State) ServeInquiries(enough raftid.Index, highWatermark batch.Offset) {
+	if !k.raft.Ready() {
 		return
 	}
-	sm.keys.replier.serve(sm.retryIndex(), sm.highWatermark)
+	k.replier.serve(enough, highWatermark)
 }
 
-// replyingLeader is what a keyReplier needs from its own partition, besides Raft and the keys.
+// replyingLeader is what a keyReplier needs from the rest of the State.
 type replyingLeader interface {
 	// intents returns the round of the partition's keyAsker, which may be nil.
 	intents() *keyround.Round
-	// hasMinISR reports whether min.insync.replicas replicas are in sync.
-	hasMinISR() bool
-	// post runs task on the loop goroutine. It may be called on any goroutine.
-	post(task func(now time.Time))
-	// noteRejection and checkKeyJob let the errors of inquiries and searches count against the
-	// replica's health.
-	noteRejection(now time.Time, err error)
+	// checkKeyJob lets the errors of searches count against the replica's health.
 	checkKeyJob(now time.Time, err error)
 }
+
+func (k *State) intents() *keyround.Round { return k.asker.round }
 
 // replierHost is the part of Host that a keyReplier uses.
 type replierHost interface {
 	Partition() int32
-	RunKeyJob(kind KeyJob, job func())
+	RunKeyJob(kind Job, job func())
 }
 
 // keyReplier holds a leader's inquiries, which all end when it steps down. The loop goroutine owns
 // it.
 type keyReplier struct {
-	leader   replyingLeader
-	host     replierHost
-	raft     *raftgroup.Core
-	keys     *logKeys
-	meetings *keyround.Meetings
+	leader    replyingLeader
+	partition Log
+	host      replierHost
+	raft      *raftgroup.Core
+	keys      *logKeys
+	meetings  *keyround.Meetings
 
-	inquiries []*inquiry
+	inquiries []*Inquiry
 	bytes     int
-	searching bool // a KeyInquiry job runs
+	searching bool // a JobInquiry job runs
 	progress  replicationProgress
 }
 
 // admit starts the two things that a response waits for: the search for the keys, and any
 // confirmation of this leader. serve goes on from there.
-func (rp *keyReplier) admit(now time.Time, in *inquiry) error {
+func (rp *keyReplier) admit(now time.Time, in *Inquiry) error {
 	k := rp.keys
-	if rp.bytes >= maxInquiryBytes {
+	if rp.bytes >= MaxInquiryBytes {
 		return ErrKeysBehind
 	}
 	rp.inquiries = append(rp.inquiries, in)
@@ -238,7 +210,7 @@ func (rp *keyReplier) needsConfirmation(q *keyround.Query) bool {
 }
 
 // confirm holds back the response until a majority has confirmed this leader.
-func (rp *keyReplier) confirm(in *inquiry) {
+func (rp *keyReplier) confirm(in *Inquiry) {
 	in.confirming = true
 	rp.raft.ReadIndex(func() bool { return !in.ended }, func(err error) {
 		in.confirming = false
@@ -257,14 +229,14 @@ func (rp *keyReplier) serve(enough raftid.Index, highWatermark batch.Offset) {
 	rp.progress.noteStall(rp.raft.Now(), min(enough, applied), rp.raft.LastIndex())
 
 	// An inquiry stays in the list until it has failed or has its response.
-	var unsearched []*inquiry
-	rp.inquiries = slices.DeleteFunc(rp.inquiries, func(in *inquiry) bool {
+	var unsearched []*Inquiry
+	rp.inquiries = slices.DeleteFunc(rp.inquiries, func(in *Inquiry) bool {
 		switch {
 		case in.err != nil:
-			rp.leader.noteRejection(rp.raft.Now(), in.err)
+			rp.partition.NoteRejection(rp.raft.Now(), in.err)
 			in.fail(in.err)
 		case !in.scheme.Equal(rp.keys.pending.Scheme()):
-			in.fail(errKeySource)
+			in.fail(ErrSource)
 		case !in.searched && rp.raft.Now().Sub(in.admitted) >= keyround.Timeout:
 			in.fail(ErrKeysBehind) // its caller has given up, and its lookup keeps all later memtables
 		case !in.searched && !rp.searching:
@@ -284,7 +256,7 @@ func (rp *keyReplier) serve(enough raftid.Index, highWatermark batch.Offset) {
 
 // respondToQuery passes the reply to done and returns true, unless the reply needs a confirmation
 // first.
-func (rp *keyReplier) respondToQuery(in *inquiry, done func(keyround.Reply)) bool {
+func (rp *keyReplier) respondToQuery(in *Inquiry, done func(keyround.Reply)) bool {
 	reply := rp.reply(in)
 	if reply.Unconfirmed && reply.HasStored() {
 		in.confirming = true
@@ -297,7 +269,7 @@ func (rp *keyReplier) respondToQuery(in *inquiry, done func(keyround.Reply)) boo
 }
 
 // reply returns the state of each key of a query that is searched.
-func (rp *keyReplier) reply(in *inquiry) keyround.Reply {
+func (rp *keyReplier) reply(in *Inquiry) keyround.Reply {
 	k := rp.keys
 	q := in.query
 
@@ -339,7 +311,7 @@ func (rp *keyReplier) reply(in *inquiry) keyround.Reply {
 }
 
 // findInLog returns what the committed and the proposed entries say about key i of an inquiry.
-func (rp *keyReplier) findInLog(in *inquiry, i int) keyround.Finding {
+func (rp *keyReplier) findInLog(in *Inquiry, i int) keyround.Finding {
 	k := rp.keys
 	f := keyround.Finding{Key: int32(i)}
 	row, committed := in.lookup.Find(i, in.fingerprints[i])
@@ -358,7 +330,7 @@ func (rp *keyReplier) findInLog(in *inquiry, i int) keyround.Finding {
 		f.State = keyround.Stored
 		f.Offset = row.Offset
 		f.Checksum = row.Checksum
-	case !rp.leader.hasMinISR():
+	case !rp.partition.HasMinISR():
 		// The record is on too few replicas, and the ISR is too small to change that soon.
 		f.State = keyround.Unavailable
 	default:
@@ -367,7 +339,7 @@ func (rp *keyReplier) findInLog(in *inquiry, i int) keyround.Finding {
 	return f
 }
 
-func (rp *keyReplier) end(in *inquiry) {
+func (rp *keyReplier) end(in *Inquiry) {
 	in.lookup.Close()
 	in.ended = true
 	rp.bytes -= in.bytes
@@ -386,11 +358,11 @@ func (rp *keyReplier) failAll(err error) {
 
 // startSearch starts a job that searches the runs. It computes the fingerprints that an inquiry
 // lacks, which the loop must not read meanwhile. Those of a query are shared, and never modified.
-func (rp *keyReplier) startSearch(inquiries []*inquiry) {
+func (rp *keyReplier) startSearch(inquiries []*Inquiry) {
 	index := rp.keys.index
 	rp.searching = true
 
-	rp.host.RunKeyJob(KeyInquiry, func() {
+	rp.host.RunKeyJob(JobInquiry, func() {
 		var err error
 		for _, in := range inquiries {
 			if in.fingerprints == nil {
@@ -401,7 +373,7 @@ func (rp *keyReplier) startSearch(inquiries []*inquiry) {
 			}
 		}
 
-		rp.leader.post(func(now time.Time) {
+		rp.partition.Post(func(now time.Time) {
 			rp.searching = false
 			for _, in := range inquiries {
 				in.searched = true

@@ -1,4 +1,4 @@
-package partition
+package keydedup
 
 import (
 	"errors"
@@ -14,6 +14,9 @@ import (
 // Errors of submissions to a partition with idempotency keys. They may be wrapped. A retry of a
 // stored batch gets none of them.
 var (
+	// ErrTooLarge is partition.ErrTooLarge. Here it means that the batch has too many keys, or that it
+	// or the copy of a conflict would exceed a limit (Kafka error code 10).
+	ErrTooLarge = errors.New("batch larger than max.message.bytes")
 	// ErrKeyMissing means that a record has no idempotency key and dedup.missing is reject (Kafka
 	// error code 87).
 	ErrKeyMissing = keyrules.ErrMissingKey
@@ -52,8 +55,8 @@ func (e *RecordsError) Error() string { return e.err.Error() }
 
 func (e *RecordsError) Unwrap() error { return e.err }
 
-// NoOffset is Ack.Base for a batch that had only duplicates, unless their originals are consecutive
-// and in order. It stays negative when a client adds the index of a record.
+// NoOffset is partition.Ack.Base for a batch that had only duplicates, unless their originals are
+// consecutive and in order. It stays negative when a client adds the index of a record.
 const NoOffset = keyrules.NoOffset
 
 // keyBytes approximates the memory of an unapplied key: in its submission, its frame and the head.
@@ -62,45 +65,45 @@ const keyBytes = 96
 // intentBytes approximates the memory of a key in a keyround.Round.
 const intentBytes = 96
 
-// KeyClaimBytes returns the memory that a partition needs for Submission.Keys with this many keys
+// ClaimBytes returns the memory that a partition needs for Batch.Keys with this many keys
 // and this many RawBytes.
-func KeyClaimBytes(keys, rawBytes int) int64 {
+func ClaimBytes(keys, rawBytes int) int64 {
 	if rawBytes == 0 {
 		return int64(keys) * keyBytes
 	}
 	return int64(keys)*(keyBytes+intentBytes) + int64(rawBytes)
 }
 
-// KeyJob is a kind of work on idempotency keys that must not run on the loop goroutine.
-type KeyJob int
+// Job is a kind of work on idempotency keys that must not run on the loop goroutine.
+type Job int
 
-// The kinds of KeyJob.
+// The kinds of Job.
 const (
-	// KeyLookup reads key runs. Clients wait for it.
-	KeyLookup KeyJob = iota
-	// KeyInquiry reads key runs for Replica.CheckKeys and Replica.LookUpKey.
-	KeyInquiry
-	// KeyRewrite decompresses batches, to extract and look up their keys, to compute checksums or
+	// JobLookup reads key runs. Clients wait for it.
+	JobLookup Job = iota
+	// JobInquiry reads key runs for an Inquiry.
+	JobInquiry
+	// JobRewrite decompresses batches, to extract and look up their keys, to compute checksums or
 	// to remove duplicates. Clients wait for it.
-	KeyRewrite
-	// KeyCompare reads the originals of retries, and may decompress both to compare them. Clients
+	JobRewrite
+	// JobCompare reads the originals of retries, and may decompress both to compare them. Clients
 	// wait for it. Partitions without idempotency keys have it too.
-	KeyCompare
-	// KeyResend reads and compares batches like KeyCompare, for a producer's new epoch. No client
+	JobCompare
+	// JobResend reads and compares batches like JobCompare, for a producer's new epoch. No client
 	// waits for it.
-	KeyResend
-	// KeyDigest reads batches like KeyCompare, to keep their digests. A deletion waits for it.
-	KeyDigest
-	// KeyLearn reads stored records to learn their keys. No client waits for it.
-	KeyLearn
-	// KeyFlush writes a memtable.
-	KeyFlush
-	// KeyMerge merges key runs or drops expired ones. It may take minutes.
-	KeyMerge
+	JobResend
+	// JobDigest reads batches like JobCompare, to keep their digests. A deletion waits for it.
+	JobDigest
+	// JobLearn reads stored records to learn their keys. No client waits for it.
+	JobLearn
+	// JobFlush writes a memtable.
+	JobFlush
+	// JobMerge merges key runs or drops expired ones. It may take minutes.
+	JobMerge
 )
 
-// KeyCounts counts records on the leader. A retry of a stored batch counts nothing.
-type KeyCounts struct {
+// Counts counts records on the leader. A retry of a stored batch counts nothing.
+type Counts struct {
 	// Duplicates were dropped. Conflicts have a known key and another payload, and were dropped or
 	// rejected.
 	Duplicates, Conflicts int64
@@ -117,13 +120,13 @@ type KeyCounts struct {
 	WithoutRecordKey int64
 }
 
-// KeyHost is what idempotency keys need from the node. No method may block. A partition that has
-// never had keys calls only RunKeyJob and KeyCodecs, for KeyCompare, KeyResend and KeyDigest.
-type KeyHost interface {
+// Host is what idempotency keys need from the node. No method may block. A partition that has
+// never had keys calls only RunKeyJob and KeyCodecs, for JobCompare, JobResend and JobDigest.
+type Host interface {
 	// RunKeyJob runs job once, soon, on another goroutine. A replica has at most one job of each
 	// kind at a time. Jobs of different kinds must not wait for each other.
-	RunKeyJob(kind KeyJob, job func())
-	// KeyMergePause returns the function that one KeyMerge job calls about every 2 MiB, or nil.
+	RunKeyJob(kind Job, job func())
+	// KeyMergePause returns the function that one JobMerge job calls about every 2 MiB, or nil.
 	// That function may block. Its error aborts the merge, which is repeated later.
 	KeyMergePause() func() error
 	// KeyBudget returns the node's memory budget (dedup.memory.bytes).
@@ -134,7 +137,7 @@ type KeyHost interface {
 	// cheaper between partitions that get the same one.
 	NewKeySecret() keyrules.Secret
 	// CountKeys adds to the node's counters.
-	CountKeys(KeyCounts)
+	CountKeys(Counts)
 	// ReplicatesKeyCounts reports whether the cluster version allows keyrules.Counts in the log.
 	ReplicatesKeyCounts() bool
 	// HashesPayloads reports whether the cluster version allows keyrules.Settings.Hashed.
@@ -153,7 +156,7 @@ type TopicHost interface {
 	Partition() int32
 	// After calls f after d.
 	After(d time.Duration, f func())
-	// QueryKeys passes q to Replica.CheckKeys on the leaders of the partitions in to, which may be
+	// QueryKeys passes q to NewQuery on the leaders of the partitions in to, which may be
 	// none. done gets their replies in that order, soon after keyround.Timeout at the latest. A
 	// partition that has not replied has the zero Reply, and must not cost the others theirs.
 	QueryKeys(q keyround.Query, to []int32, done func([]keyround.Reply))

@@ -1,4 +1,4 @@
-package partition
+package keydedup
 
 import (
 	"bytes"
@@ -42,10 +42,10 @@ type askingLeader interface {
 	highWatermark() batch.Offset
 	// post runs task on the loop goroutine. It may be called on any goroutine.
 	post(task func(now time.Time))
-	// decideQueued goes on with the queue, unless the keyAsker is still waiting.
-	decideQueued(now time.Time)
+	// DecideQueued goes on with the queue, unless the keyAsker is still waiting.
+	DecideQueued(now time.Time)
 	// rejectBlocked gives a retriable error to a batch that cannot wait for another partition.
-	rejectBlocked(now time.Time, s *Submission, reason error)
+	rejectBlocked(now time.Time, b *Batch, reason error)
 }
 
 // keyAsker makes a leader's calls to other partitions. The loop goroutine owns it. It is closed and
@@ -82,7 +82,7 @@ type attempts struct {
 	conflictsWritten []int32
 	// conflictsErr is the result of the latest write of conflicts, until it is handled.
 	conflictsErr error
-	// probeCharged means that Submission.Probes has been charged for a conflict.
+	// probeCharged means that Batch.Probes has been charged for a conflict.
 	probeCharged bool
 }
 
@@ -120,7 +120,7 @@ func (a *keyAsker) resumeQueue(f func(now time.Time)) {
 	a.leader.post(func(now time.Time) {
 		if !a.closed {
 			f(now)
-			a.leader.decideQueued(now)
+			a.leader.DecideQueued(now)
 		}
 	})
 }
@@ -178,7 +178,7 @@ func (a *keyAsker) retryLater(now time.Time, q *queued, reason error) keyStep {
 // giveUp rejects a batch with a retriable error.
 func (a *keyAsker) giveUp(now time.Time, q *queued, reason error) keyStep {
 	a.gaveUp = now
-	a.leader.rejectBlocked(now, q.s, reason)
+	a.leader.rejectBlocked(now, &q.b, reason)
 	return stepDone
 }
 
@@ -337,11 +337,11 @@ func (a *keyAsker) checkConflictsWritten(now time.Time, q *queued, v *keyrules.V
 // writeConflicts starts the write of the conflicts in v. The queue waits for its result.
 func (a *keyAsker) writeConflicts(sent time.Time, q *queued, v *keyrules.Verdict) {
 	conflicts := Conflicts{
-		Batch:    bytes.Clone(q.s.Batch),
-		Header:   q.s.Header,
+		Batch:    bytes.Clone(q.b.Data),
+		Header:   q.b.Header,
 		Scheme:   a.keys.pending.Scheme(),
 		Deltas:   v.Conflicting,
-		Rejected: a.keys.rejectsConflicts(q.s),
+		Rejected: a.keys.rejectsConflicts(&q.b),
 		Optional: a.keys.pending.Settings().Conflict != keyrules.ConflictDeadLetter,
 	}
 
@@ -409,4 +409,17 @@ func (a *keyAsker) probeConflictPartition() {
 			}
 		})
 	})
+}
+
+func (k *State) term() batch.Term { return k.raft.Term() }
+
+func (k *State) highWatermark() batch.Offset { return k.partition.Position().HighWatermark }
+
+func (k *State) post(task func(now time.Time)) { k.partition.Post(task) }
+
+func (k *State) rejectBlocked(now time.Time, b *Batch, reason error) {
+	if suppressed, ok := k.blockedLog.Allow(now); ok {
+		k.logger.Warn("rejecting batches that depend on another partition", "error", reason, "suppressed", suppressed)
+	}
+	k.partition.RejectRetriable(b, reason)
 }

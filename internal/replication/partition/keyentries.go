@@ -7,10 +7,9 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
-	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keydedup"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
-	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -35,13 +34,12 @@ func (keySettingsCommand) kind() seglog.Kind { return seglog.KindKeySettings }
 func (c keySettingsCommand) appendTo(dst []byte) []byte { return c.change.AppendTo(dst) }
 
 func (c keySettingsCommand) addToPending(sm *stateMachine) {
-	sm.keys.pending = withChange(sm.keys.pending, c.change)
+	sm.keys.AddPendingChange(c.change)
 }
 
 func (c keySettingsCommand) apply(sm *stateMachine, _ time.Time) error {
-	learned := c.change.Learned
 	floor := c.change.Floor
-	if learned != nil {
+	if learned := c.change.Learned; learned != nil {
 		floor = learned.Next
 	}
 	if floor > sm.highWatermark {
@@ -51,22 +49,13 @@ func (c keySettingsCommand) apply(sm *stateMachine, _ time.Time) error {
 	}
 
 	sm.useKeys()
-	k := sm.keys
-	k.applied = withChange(k.applied, c.change)
-
-	if k.applied.Floor() < floor {
-		if k.index.Behind() {
-			k.overflow += len(learned.Rows)
-		}
-		k.index.Prepend(c.change.Floor, learned.Next, learned.Rows)
-		k.learnedAt = sm.raft.Applied() + 1
-	}
+	sm.keys.ApplyChange(c.change)
 	return nil
 }
 
 func (c keySettingsCommand) applied(sm *stateMachine, _ bool) {
 	if c.evicted != nil {
-		sm.host.CountKeys(KeyCounts{EvictedEarly: *c.evicted})
+		sm.host.CountKeys(keydedup.Counts{EvictedEarly: *c.evicted})
 	}
 }
 
@@ -77,10 +66,7 @@ func (sm *stateMachine) applyKeysFrame(e *pb.Entry, c raftlog.Command) error {
 		return newerCommand(c, err)
 	}
 
-	if sm.appliedKeys() != nil { // accept-loss may have discarded the settings
-		sm.keys.frame = frame
-		sm.keys.frameIndex = raftid.Index(e.GetIndex())
-	}
+	sm.keys.ApplyFrame(raftid.Index(e.GetIndex()), frame)
 	return nil
 }
 
@@ -103,44 +89,6 @@ func (sm *stateMachine) applyDuplicates(now time.Time, e *pb.Entry, c raftlog.Co
 	sm.table.RecordDuplicates(id, sm.highWatermark, frame.Response)
 	sm.table.NoteArrival(id.ID, sm.logTime(now))
 	sm.sequenceGaps.Applied(id)
-	sm.appliedKeys().Count(frame.Counts)
+	sm.keys.Applied().Count(frame.Counts)
 	return nil
-}
-
-// takeKeysFrame must be called for each applied entry. It returns the keys frame directly before e,
-// if there is one.
-func (sm *stateMachine) takeKeysFrame(e *pb.Entry) (_ keyrules.KeysFrame, ok bool) {
-	k := sm.keys
-	if k == nil || k.frameIndex == 0 {
-		return keyrules.KeysFrame{}, false
-	}
-
-	// A frame that a crash or an election has parted from its batch is followed by the next
-	// leader's empty entry, and is void. Its keys would otherwise suppress the resend of records
-	// that were never stored.
-	frame := k.frame
-	adjacent := k.frameIndex+1 == raftid.Index(e.GetIndex())
-
-	k.frame = keyrules.KeysFrame{}
-	k.frameIndex = 0
-	return frame, adjacent
-}
-
-// addKeys adds the keys and the counts of the batch that was just applied.
-func (sm *stateMachine) addKeys(frame keyrules.KeysFrame, h batch.Header) {
-	k := sm.keys
-	k.applied.Count(frame.Counts)
-	if !k.applied.Enabled() { // accept-loss may have put later settings in force
-		return
-	}
-
-	// Committed keys must be applied even if the flushes are behind; see maxOverflowKeys.
-	if k.index.Behind() {
-		k.overflow += frame.Len()
-	}
-
-	rows := spareRows.Get().(*[keptRows]keyindex.Row)
-	k.index.Add(frame.AppendRows(rows[:0]))
-	spareRows.Put(rows)
-	k.applied.AddKeys(sm.table.Clock(), frame.Len(), h.NextOffset())
 }

@@ -1,4 +1,4 @@
-package partition
+package keydedup
 
 import (
 	"bytes"
@@ -35,11 +35,11 @@ const (
 )
 
 var (
-	errLookupFailed = &localError{
-		error:     fmt.Errorf("%w: failed to read the stored keys", ErrKeysBehind),
-		condition: raftgroup.FilesFailing,
+	errLookupFailed = &raftgroup.LocalError{
+		Err:       fmt.Errorf("%w: failed to read the stored keys", ErrKeysBehind),
+		Condition: raftgroup.FilesFailing,
 	}
-	errRunsBehind = &localError{error: ErrKeysBehind, condition: raftgroup.FilesFailing}
+	errRunsBehind = &raftgroup.LocalError{Err: ErrKeysBehind, Condition: raftgroup.FilesFailing}
 )
 
 // keyStep is what the first batch of the queue needs next.
@@ -59,9 +59,9 @@ const (
 
 // queued is an undecided submission.
 type queued struct {
-	s       *Submission
+	b       Batch
 	arrived time.Time
-	// keys is s.Keys or what a job has extracted. It may be nil or of an earlier scheme.
+	// keys is b.Keys or what a job has extracted. It may be nil or of an earlier scheme.
 	keys *keyrules.Keys
 	// lookup, if not nil, is open and finds the applied rows of keys.
 	lookup *keyindex.Lookup
@@ -100,16 +100,43 @@ func (q *queued) lookedUp(scheme *keyrules.Scheme) bool {
 	return q.lookup != nil && q.hasKeysOf(scheme)
 }
 
-// decideQueued decides on the queued batches up to the first one that has to wait, proposes the
+// Enqueue adds a batch to the end of the queue. DecideQueued must follow.
+func (k *State) Enqueue(now time.Time, b Batch) {
+	k.queue = append(k.queue, &queued{b: b, arrived: now, keys: b.Keys})
+}
+
+// EnqueueReused is Enqueue for a batch that has waited for the comparison with its original. Its
+// producer's later batches have waited in the queue, and must stay behind it.
+func (k *State) EnqueueReused(now time.Time, b Batch) {
+	at := slices.IndexFunc(k.queue, func(q *queued) bool { return q.b.Identity.ID == b.Header.ProducerID })
+	if at < 0 {
+		at = len(k.queue)
+	}
+	if at == 0 { // the current round did not ask about this batch
+		k.asker.endRound()
+	}
+	k.queue = slices.Insert(k.queue, at, &queued{b: b, arrived: now, keys: b.Keys})
+}
+
+// EachQueued calls visit with each undecided batch, which it may replace with a copy. k may be nil.
+func (k *State) EachQueued(visit func(*Batch)) {
+	if k == nil {
+		return
+	}
+	for _, q := range k.queue {
+		visit(&q.b)
+	}
+}
+
+// DecideQueued decides on the queued batches up to the first one that has to wait, proposes the
 // result, and starts the job that this batch needs.
-func (sm *stateMachine) decideQueued(now time.Time) {
-	k := sm.keys
+func (k *State) DecideQueued(now time.Time) {
 	if len(k.queue) == 0 || k.asker.waiting {
 		return
 	}
-	sm.raft.SetNow(now)
+	k.raft.SetNow(now)
 
-	stale := sm.host.MetadataStale()
+	stale := k.host.MetadataStale()
 	step := stepDone
 	canceled := false
 	decided := 0
@@ -117,16 +144,16 @@ func (sm *stateMachine) decideQueued(now time.Time) {
 		if q.busy {
 			break
 		}
-		if q.s.Mirror != nil {
-			step = sm.decideMirrored(now, q, stale)
+		if q.b.Mirrored {
+			step = k.decideMirrored(now, q, stale)
 		} else {
-			step = sm.decideKeyed(now, q, stale)
+			step = k.decideKeyed(now, q, stale)
 		}
 		if step != stepDone {
 			break
 		}
 
-		canceled = canceled || q.s.canceled.Load()
+		canceled = canceled || k.partition.Canceled(&q.b)
 		q.closeLookup()
 		decided++
 
@@ -138,24 +165,23 @@ func (sm *stateMachine) decideQueued(now time.Time) {
 	}
 	k.queue = slices.Delete(k.queue, 0, decided)
 
-	sm.proposeStaged()
+	k.partition.Propose()
 	if canceled {
-		sm.endCanceled()
+		k.partition.EndCanceled()
 	}
 
 	// The queue is also empty if Raft has dropped the proposal.
 	if len(k.queue) > 0 {
-		sm.startStep(now, step)
+		k.startStep(now, step)
 	}
 }
 
-// startStep starts what the first batch of the queue needs. Each step calls decideQueued when it
+// startStep starts what the first batch of the queue needs. Each step calls DecideQueued when it
 // has ended.
-func (sm *stateMachine) startStep(now time.Time, step keyStep) {
-	k := sm.keys
+func (k *State) startStep(now time.Time, step keyStep) {
 	switch {
 	case step == stepFlush && !k.flush.running:
-		sm.startFlush()
+		k.startFlush()
 	case step == stepAsk:
 		k.asker.startRound(now, k.queue)
 	case step == stepPause:
@@ -163,44 +189,44 @@ func (sm *stateMachine) startStep(now time.Time, step keyStep) {
 	case k.working:
 		// The steps below are jobs for the queue, of which only one runs at a time.
 	case step == stepLookUp:
-		sm.startLookups()
+		k.startLookups()
 	case step == stepRewrite:
-		sm.startRewrite(k.queue[0])
+		k.startRewrite(k.queue[0])
 	case step == stepChecksums:
-		sm.startChecksums(k.queue[0])
+		k.startChecksums(k.queue[0])
 	}
 }
 
 // failQueued responds to the undecided submissions of a replica that has gone offline.
-func (sm *stateMachine) failQueued() {
-	if errors.Is(sm.raft.Offline(), raftgroup.ErrStopped) {
-		sm.rejectQueued(raftgroup.ErrStopped)
+func (k *State) failQueued() {
+	if errors.Is(k.raft.Offline(), raftgroup.ErrStopped) {
+		k.RejectQueued(raftgroup.ErrStopped)
 		return
 	}
 
 	// ErrOffline for all would tell a client that the retry of a stored batch is not stored. An
 	// offline replica finds no batch new, so each gets a response here.
-	for _, q := range sm.keys.queue {
-		sm.respondUnlessNew(sm.raft.Now(), q.arrived, q.s, false)
+	for _, q := range k.queue {
+		k.partition.CheckNew(k.raft.Now(), q.arrived, &q.b, false)
 		q.closeLookup()
 	}
-	sm.keys.queue = nil
-	sm.keys.replaceAsker()
+	k.queue = nil
+	k.replaceAsker()
 }
 
-// rejectQueued responds to all undecided submissions with a retriable error, which must leave open
-// whether a copy is stored.
-func (sm *stateMachine) rejectQueued(reason error) {
-	if sm.keys == nil {
+// RejectQueued responds to all undecided submissions with a retriable error, which must leave open
+// whether a copy is stored. k may be nil.
+func (k *State) RejectQueued(reason error) {
+	if k == nil {
 		return
 	}
 
-	for _, q := range sm.keys.queue {
-		sm.rejectRetriable(q.s, reason)
+	for _, q := range k.queue {
+		k.partition.RejectRetriable(&q.b, reason)
 		q.closeLookup()
 	}
-	sm.keys.queue = nil
-	sm.keys.replaceAsker()
+	k.queue = nil
+	k.replaceAsker()
 }
 
 // lookUpInMemory looks up the keys of q and returns true if that needs no job.
@@ -239,8 +265,7 @@ type lookupItem struct {
 
 // startLookups starts a job that looks up the keys of the queued batches, after extracting those
 // that are absent or of another scheme.
-func (sm *stateMachine) startLookups() {
-	k := sm.keys
+func (k *State) startLookups() {
 	index := k.index
 	scheme := k.pending.Scheme()
 
@@ -250,17 +275,17 @@ func (sm *stateMachine) startLookups() {
 		if keys >= maxLookupKeys || copied >= maxLookupBytes {
 			break
 		}
-		if q.lookedUp(scheme) || q.invalid != nil || q.lookupFailed || q.s.Invalid {
+		if q.lookedUp(scheme) || q.invalid != nil || q.lookupFailed || q.b.Invalid {
 			continue
 		}
 
 		q.closeLookup()
-		item := lookupItem{q: q, header: q.s.Header, lookup: index.NewLookup()}
+		item := lookupItem{q: q, header: q.b.Header, lookup: index.NewLookup()}
 		if q.hasKeysOf(scheme) {
 			item.keys = q.keys
 			keys += len(q.keys.List)
 		} else {
-			item.data = bytes.Clone(q.s.Batch)
+			item.data = bytes.Clone(q.b.Data)
 			keys += int(min(item.header.Count, maxLookupKeys))
 			copied += len(item.data)
 			if scheme.TopicScope() {
@@ -275,19 +300,19 @@ func (sm *stateMachine) startLookups() {
 	}
 
 	// Extracting keys may mean decompressing, which must not hold up the workers for lookups.
-	kind := KeyLookup
+	kind := JobLookup
 	if copied > 0 {
-		kind = KeyRewrite
+		kind = JobRewrite
 	}
 
 	var err error
-	job := func() { err = runLookups(items, scheme, sm.host.KeyCodecs()) }
-	sm.runQueueJob(kind, job, func(now time.Time) {
+	job := func() { err = runLookups(items, scheme, k.host.KeyCodecs()) }
+	k.runQueueJob(kind, job, func(now time.Time) {
 		for _, item := range items {
 			item.deliver()
 		}
 		if index == k.index { // or else a snapshot has replaced it, and the error means nothing
-			sm.checkKeyJob(now, err)
+			k.checkKeyJob(now, err)
 		}
 	})
 }
@@ -328,15 +353,15 @@ func (item lookupItem) deliver() {
 }
 
 // startRewrite starts a job that removes the records in q.dropped from the batch.
-func (sm *stateMachine) startRewrite(q *queued) {
-	data := bytes.Clone(q.s.Batch)
-	header := q.s.Header
+func (k *State) startRewrite(q *queued) {
+	data := bytes.Clone(q.b.Data)
+	header := q.b.Header
 	dropped := q.dropped
 	q.busy = true
 
 	var err error
-	job := func() { data, _, err = keyrules.Rewrite(sm.host.KeyCodecs(), data, header, dropped, maxRewrittenBytes) }
-	sm.runQueueJob(KeyRewrite, job, func(time.Time) {
+	job := func() { data, _, err = keyrules.Rewrite(k.host.KeyCodecs(), data, header, dropped, maxRewrittenBytes) }
+	k.runQueueJob(JobRewrite, job, func(time.Time) {
 		q.busy = false
 		switch {
 		case errors.Is(err, record.ErrNoRoom):
@@ -351,16 +376,16 @@ func (sm *stateMachine) startRewrite(q *queued) {
 
 // startChecksums starts a job that computes the checksums by which the batch is compared with the
 // records that other partitions hold for its keys.
-func (sm *stateMachine) startChecksums(q *queued) {
-	data := bytes.Clone(q.s.Batch)
-	header := q.s.Header
-	requests := sm.keys.asker.round.MissingChecksums(q.keys.List, nil)
+func (k *State) startChecksums(q *queued) {
+	data := bytes.Clone(q.b.Data)
+	header := q.b.Header
+	requests := k.asker.round.MissingChecksums(q.keys.List, nil)
 	q.busy = true
 
 	var checksums keyrules.Checksums
 	var err error
-	job := func() { checksums, err = sm.host.KeyCodecs().Checksums(data, header, requests) }
-	sm.runQueueJob(KeyRewrite, job, func(time.Time) {
+	job := func() { checksums, err = k.host.KeyCodecs().Checksums(data, header, requests) }
+	k.runQueueJob(JobRewrite, job, func(time.Time) {
 		q.busy = false
 		q.checksums = checksums
 		if err != nil {
@@ -370,15 +395,15 @@ func (sm *stateMachine) startChecksums(q *queued) {
 }
 
 // runQueueJob runs job off the loop, then ended on it, and goes on with the queue.
-func (sm *stateMachine) runQueueJob(kind KeyJob, job func(), ended func(now time.Time)) {
-	sm.keys.working = true
-	sm.host.RunKeyJob(kind, func() {
+func (k *State) runQueueJob(kind Job, job func(), ended func(now time.Time)) {
+	k.working = true
+	k.host.RunKeyJob(kind, func() {
 		job()
-		sm.loop.Post(func(now time.Time) {
-			sm.keys.working = false
-			sm.raft.SetNow(now)
+		k.partition.Post(func(now time.Time) {
+			k.working = false
+			k.raft.SetNow(now)
 			ended(now)
-			sm.decideQueued(now)
+			k.DecideQueued(now)
 		})
 	})
 }

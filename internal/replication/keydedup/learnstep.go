@@ -1,7 +1,8 @@
-package partition
+package keydedup
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"sort"
@@ -14,7 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// This file holds the job that reads the keys for one step of keylearn.go.
+// This file holds the job that reads the keys for one step of learn.go.
 
 const (
 	// maxStepBytes limits what a step reads after its first read of stepReadBytes.
@@ -29,7 +30,9 @@ const (
 // learnStep is the work of one job: the keys of the offsets from first to before next.
 type learnStep struct {
 	// log has no open transaction below next.
-	log         StableLog
+	log         StoredLog
+	segments    *seglog.Log
+	host        Host
 	scheme      *keyrules.Scheme
 	first, next batch.Offset
 	limit       int // of rows
@@ -54,7 +57,7 @@ type stepWindow struct {
 func (s *learnStep) run() error {
 	if s.window != nil {
 		if err := s.narrowToWindow(); err != nil {
-			return s.log.replica.readError(s.first, err)
+			return s.log.ReadError(s.first, err)
 		}
 	}
 	return s.read()
@@ -67,11 +70,11 @@ func (s *learnStep) fits(pending *keyrules.State) bool {
 		len(s.rows) <= pending.LearnLimit()
 }
 
-// narrowToWindow keeps the offsets that are within the window and about as old as the newest, and sets
-// clock. Their age comes from the clock entries, as that of any key does. A producer's timestamp says
-// nothing about when a resend may come.
+// narrowToWindow keeps the offsets that are within the window and about as old as the newest, and
+// sets clock. Their age comes from the clock entries, as that of any key does. A producer's
+// timestamp says nothing about when a resend may come.
 func (s *learnStep) narrowToWindow() error {
-	log := s.log.replica.log
+	log := s.segments
 	frames, err := log.FramesOver(seglog.KindClock, s.first, s.next)
 	if err != nil {
 		return err
@@ -97,10 +100,10 @@ func (s *learnStep) narrowToWindow() error {
 	return failed
 }
 
-// dateByNextClock is narrowToWindow for records whose clock entries compaction or retention has removed.
-// They are at least as old as the next one.
+// dateByNextClock is narrowToWindow for records whose clock entries compaction or retention has
+// removed. They are at least as old as the next one.
 func (s *learnStep) dateByNextClock() error {
-	ms, err := clockOf(s.log.replica.log.FindFrame(seglog.KindClock, s.next, s.window.applied))
+	ms, err := clockOf(s.segments.FindFrame(seglog.KindClock, s.next, s.window.applied))
 	switch {
 	case errors.Is(err, seglog.ErrNoFrame): // clock is already that of the latest one
 	case err != nil:
@@ -120,38 +123,31 @@ func clockOf(e seglog.Entry, err error) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return decodeNumber(e.Data)
+	if len(e.Data) != 8 || int64(binary.BigEndian.Uint64(e.Data)) < 0 {
+		return 0, errors.New("invalid clock entry")
+	}
+	return int64(binary.BigEndian.Uint64(e.Data)), nil
 }
 
 // read collects the rows. It leaves out aborted records, whose keys would suppress their resends.
 func (s *learnStep) read() error {
-	r := s.log.replica
 	var buf []byte
 	for from := s.first; from < s.next; {
 		if s.bytes > maxStepBytes {
 			return keyrules.ErrTooManyRows
 		}
 
-		// The compacted prefix has no aborted batches, and the frames that describe it may be gone.
-		cleanPoint := r.prefix.Manifest().CleanPoint
-
-		// A read ends before the batch that contains its limit, and the key floor may be inside one.
-		var err error
-		buf, err = r.readStored(buf[:0], from, s.log.end, stepReadBytes, true)
-		if err != nil || len(buf) == 0 {
+		batches, aborted, err := s.log.Read(buf[:0], from, s.next, stepReadBytes)
+		if err != nil || len(batches) == 0 {
 			return err
 		}
+		buf = batches
 		s.bytes += len(buf)
-
-		aborted, err := s.log.abortedBetween(max(from, cleanPoint), min(nextOffset(buf), s.next))
-		if err != nil {
-			return r.readError(from, err)
-		}
 
 		for rest := buf; len(rest) > 0 && from < s.next; {
 			h, _ := batch.ParseHeader(rest) // a read returns whole, verified batches
 			if !aborted.Contain(h) {
-				s.rows, err = s.scheme.AppendStoredRows(s.rows, s.limit, r.host.KeyCodecs(), rest[:h.Size], h, s.first, s.next)
+				s.rows, err = s.scheme.AppendStoredRows(s.rows, s.limit, s.host.KeyCodecs(), rest[:h.Size], h, s.first, s.next)
 			}
 			if err != nil {
 				return fmt.Errorf("batch at offset %d: %w", h.BaseOffset, err)

@@ -1,4 +1,4 @@
-package partition
+package keydedup
 
 import "github.com/oncemq/oncemq/internal/replication/keyround"
 
@@ -7,26 +7,26 @@ import "github.com/oncemq/oncemq/internal/replication/keyround"
 // that would cost more than the lookups.
 //
 // The reply is the one that a turn would give if the node's newest settings had not reached it yet,
-// which the protocol allows for. Any other query becomes an inquiry; see keyreply.go.
+// which the protocol allows for. Any other query becomes an inquiry; see reply.go.
 
 // maxPeekedLookups limits the lookups of one query in all partitions together, which take the
 // caller's goroutine a few milliseconds.
 const maxPeekedLookups = 16 << 10
 
-// peekReply returns the reply to a query, or the zero Reply if that needs an inquiry.
-func (r *Replica) peekReply(q *keyround.Query) (reply keyround.Reply) {
+// MayPeek reports whether a query is worth a call of PeekReply.
+func MayPeek(q *keyround.Query) bool {
 	// A probe has no keys, and must wait behind a running search.
 	lookups := len(q.Keys) * int(q.Agreement.Partitions)
-	if r.loop == nil || lookups == 0 || lookups > maxPeekedLookups {
-		return reply
-	}
+	return lookups != 0 && lookups <= maxPeekedLookups
+}
 
-	r.loop.Peek(func() {
-		if k := r.sm.keys; k != nil && k.replier.repliesUnconfirmed(q) && k.replier.lacksAll(q) {
-			reply = keyround.Reply{OK: true, Term: r.sm.raft.Term(), Unconfirmed: true}
-		}
-	})
-	return reply
+// PeekReply returns the reply to a query, or the zero Reply if that needs an Inquiry. It changes
+// nothing, and so may run in raftgroup.Loop.Peek. k may be nil.
+func (k *State) PeekReply(q *keyround.Query) keyround.Reply {
+	if k == nil || !k.replier.repliesUnconfirmed(q) || !k.replier.lacksAll(q) {
+		return keyround.Reply{}
+	}
+	return keyround.Reply{OK: true, Term: k.raft.Term(), Unconfirmed: true}
 }
 
 // repliesUnconfirmed reports whether this replica may reply to q at once, and learns nothing from
