@@ -5,8 +5,8 @@
 // Package workload runs all workloads. This one has that of idempotent producers.
 //
 //  1. A run leaves nothing behind, with two exceptions. Options.Keys makes the cluster create
-//     __dedup_conflicts and write a dead letter to it, and that topic remains. The transactional IDs
-//     of Options.Transactions remain until they expire.
+//     __dedup_conflicts and write a dead letter to it, and that topic remains. The transactional
+//     IDs of Options.Transactions remain until they expire.
 //  2. A record counts as lost only if it was acknowledged and its partition was read to the end.
 //     The end is a marker record that is written after the load, because the high watermark of a
 //     new leader can be stale.

@@ -31,8 +31,8 @@ const (
 )
 
 // topicScopeConfigs returns keyConfigs with the settings that the checks need. A conflict must not
-// fail its batch, whose other records are checked too. The leaders are on several nodes, so that keys
-// are checked over the network.
+// fail its batch, whose other records are checked too. The leaders are on several nodes, so that
+// keys are checked over the network.
 func topicScopeConfigs() map[string]string {
 	configs := map[string]string{
 		settings.KeyScopeSetting:       settings.TopicScope,

@@ -89,8 +89,8 @@ func (p *partition) invoke(v history.Value) (acknowledged func(batch.Offset), re
 	return func(offset batch.Offset) { acknowledge(p.History, id, offset) }, func() { p.History.Rejected(id) }
 }
 
-// produceBatch sends an encoded batch with acks=all until it is acknowledged, and returns its offset,
-// or -1 if the response has none.
+// produceBatch sends an encoded batch with acks=all until it is acknowledged, and returns its
+// offset, or -1 if the response has none.
 func produceBatch(ctx context.Context, c *workload.Client, topic rawclient.Topic, partition int32, raw []byte) (batch.Offset, error) {
 	req := rawclient.ProduceRequest(0, topic, partition, raw)
 	req.TimeoutMillis = int32(workload.ResponseTimeout.Milliseconds())

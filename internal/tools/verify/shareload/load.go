@@ -1,7 +1,7 @@
 // Package shareload is the workload of `oncemq verify --share-groups`. One producer writes unique
 // values, and the members of a share group accept, release and reject them. The members also stall
-// until their locks expire, disconnect, and repeat acknowledgments. Package sharehistory checks what
-// they record.
+// until their locks expire, disconnect, and repeat acknowledgments. Package sharehistory checks
+// what they record.
 //
 //  1. A member sends each request once, so every acknowledgment has one outcome. franz-go's share
 //     consumer would hide the retries, and would send no late or repeated acknowledgment.
@@ -82,8 +82,8 @@ type load struct {
 	counts Counts
 }
 
-// Run is the workload. It writes records until stop ends, and enough for every kind of action however
-// soon that is. producer must retry forever, and take the partition from each record.
+// Run is the workload. It writes records until stop ends, and enough for every kind of action
+// however soon that is. producer must retry forever, and take the partition from each record.
 func Run(ctx, stop context.Context, r *workload.Runner, producer *kgo.Client) (Counts, error) {
 	l := &load{Runner: r, producer: producer, history: sharehistory.New(deliveryLimit), ends: make([]batch.Offset, r.Topic.Partitions)}
 	for i := range int32(members) {

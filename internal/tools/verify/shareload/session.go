@@ -140,8 +140,8 @@ func (s *session) fetchRequest(partitions []int32, acks []ack) *kmsg.ShareFetchR
 	return req
 }
 
-// receive enters the deliveries of one partition, and returns them in ascending order. The topic has
-// no gaps, so every acquired offset must have a record.
+// receive enters the deliveries of one partition, and returns them in ascending order. The topic
+// has no gaps, so every acquired offset must have a record.
 func (s *session) receive(call sharehistory.Call, p *kmsg.ShareFetchResponseTopicPartition) (records []acquired) {
 	m := s.member
 	values := make(map[int64]sharehistory.Value)

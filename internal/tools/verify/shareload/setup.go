@@ -25,7 +25,8 @@ const (
 // shortest that a cluster allows by default. If it allows neither, the group keeps its default.
 var lockDurations = []string{"1000", "15000"}
 
-// createTopics checks that the cluster offers share groups with dead letters, and creates both topics.
+// createTopics checks that the cluster offers share groups with dead letters, and creates both
+// topics.
 func (l *load) createTopics(ctx, stop context.Context) (err error) {
 	if !l.HasFeature("share.version", 2) {
 		return errors.New("the cluster does not offer share groups with dead letters: that needs share.version 2, which Kafka has since 4.4")
@@ -41,8 +42,8 @@ func (l *load) createTopics(ctx, stop context.Context) (err error) {
 	return err
 }
 
-// deadLetterPrefix returns how the name of a dead-letter topic must start. It assumes the default if
-// it may not ask. The cluster then rejects the group's configs if that is wrong.
+// deadLetterPrefix returns how the name of a dead-letter topic must start. It assumes the default
+// if it may not ask. The cluster then rejects the group's configs if that is wrong.
 func (l *load) deadLetterPrefix(ctx context.Context) string {
 	var prefix *string
 	_ = workload.Retry(ctx, workload.ResponseTimeout, func(ctx context.Context) error {
@@ -59,8 +60,8 @@ func (l *load) deadLetterPrefix(ctx context.Context) string {
 }
 
 // configureGroup sets the group's configs, and waits until all brokers have them. A leader without
-// them would skip the first records, or write no dead letters. The cleanup deletes the group and its
-// configs, unless the topics are to be kept.
+// them would skip the first records, or write no dead letters. The cleanup deletes the group and
+// its configs, unless the topics are to be kept.
 func (l *load) configureGroup(ctx, stop context.Context) error {
 	group := l.Topic.Name
 	configs := map[string]string{

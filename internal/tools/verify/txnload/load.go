@@ -88,8 +88,8 @@ func Run(ctx, stop context.Context, r *workload.Runner) (_ Counts, err error) {
 	return l.counts, nil
 }
 
-// startProducers checks that the cluster accepts transactions, and initializes the producers. It does
-// not need the topic.
+// startProducers checks that the cluster accepts transactions, and initializes the producers. It
+// does not need the topic.
 func (l *load) startProducers(ctx context.Context) error {
 	if l.MaxVersion(kmsg.EndTxn) < 0 {
 		return errors.New("the cluster does not offer transactions: " + enableAdvice)

@@ -11,8 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/base/delay"
 )
 
-// Defer adds a step to the cleanup. The steps run in reverse order, after the report is complete and
-// before the topics are deleted.
+// Defer adds a step to the cleanup. The steps run in reverse order, after the report is complete
+// and before the topics are deleted.
 func (r *Runner) Defer(step func()) { r.deferred = append(r.deferred, step) }
 
 // DeferRemoval adds a step that removes something from the cluster, also after the end of ctx. A

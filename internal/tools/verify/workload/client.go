@@ -25,9 +25,9 @@ const minBackoff, maxBackoff = 2 * time.Millisecond, 100 * time.Millisecond
 // ErrNotIdempotent means that a producer would write without idempotence.
 var ErrNotIdempotent = errors.New("the broker issued no producer ID")
 
-// Client routes requests and repeats them. franz-go only provides the connections, the login and the
-// version negotiation, and closes a connection whose request has timed out. Its own producers and
-// consumers would hide the retries, and recover from errors in ways of their own.
+// Client routes requests and repeats them. franz-go only provides the connections, the login and
+// the version negotiation, and closes a connection whose request has timed out. Its own producers
+// and consumers would hide the retries, and recover from errors in ways of their own.
 //
 // A Client is safe for concurrent use.
 type Client struct {
@@ -84,7 +84,8 @@ func send[R kmsg.Response](ctx context.Context, c *Client, to Route, req kmsg.Re
 }
 
 // Retry repeats attempt until it succeeds or its error IsFatal, for at most limit. It then returns
-// the error of the last attempt that the limit has not interrupted, so that the error names a cause.
+// the error of the last attempt that the limit has not interrupted, so that the error names a
+// cause.
 func Retry(ctx context.Context, limit time.Duration, attempt func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -114,7 +115,8 @@ func (e fatalError) Unwrap() error { return e.error }
 // Fatal marks an error after which a retry is useless.
 func Fatal(err error) error { return fatalError{err} }
 
-// IsFatal reports whether err comes from Fatal, or is a broker's rejection that a retry would get too.
+// IsFatal reports whether err comes from Fatal, or is a broker's rejection that a retry would get
+// too.
 func IsFatal(err error) bool {
 	if _, marked := errors.AsType[fatalError](err); marked {
 		return true

@@ -43,8 +43,8 @@ var ErrTooManyRecords = errors.New("it holds far more records than were sent")
 // ReadLimit returns the number of records after which a read ends, to limit its memory.
 func ReadLimit(sent int64) int64 { return 4*sent + 1000 }
 
-// Flush waits for the outcomes of a producer's records, for as long as their number falls. It reports
-// whether all have one.
+// Flush waits for the outcomes of a producer's records, for as long as their number falls. It
+// reports whether all have one.
 func (r *Runner) Flush(ctx context.Context, producer *kgo.Client) bool {
 	for {
 		before := producer.BufferedProduceRecords()
@@ -79,7 +79,8 @@ func (c *Client) Fetch(ctx context.Context, req *kmsg.FetchRequest, maxBytes int
 	return p, nil
 }
 
-// Consume fetches once with read_committed, without waiting for records, and returns as Decode does.
+// Consume fetches once with read_committed, without waiting for records, and returns as Decode
+// does.
 func (c *Client) Consume(ctx context.Context, topic rawclient.Topic, partition int32, from batch.Offset, maxBytes int32) (kgo.FetchPartition, batch.Offset, error) {
 	req := rawclient.FetchRequest(0, topic, partition, from, 0)
 	req.IsolationLevel = 1

@@ -12,8 +12,8 @@ import (
 // ErrNoResult means that a response lacks what its request has asked for.
 var ErrNoResult = errors.New("the response has no result for the request")
 
-// resultError returns the error of a response to a request that names one partition, topic, group or
-// resource. After nil, the caller may index that one result. The partitions of a share group's
+// resultError returns the error of a response to a request that names one partition, topic, group
+// or resource. After nil, the caller may index that one result. The partitions of a share group's
 // responses are left to the caller.
 //
 //nolint:funlen // one case for each API

@@ -87,8 +87,8 @@ type Report struct {
 	Inconclusive []string // reasons why the absence of violations proves nothing
 }
 
-// Runner is the state of one call of Run. Only the workload's own goroutine may call the methods that
-// set up or end a part of the run.
+// Runner is the state of one call of Run. Only the workload's own goroutine may call the methods
+// that set up or end a part of the run.
 type Runner struct {
 	Options // with the topic's defaults, and all brokers of the cluster
 	*Progress
@@ -236,7 +236,8 @@ func (r *Runner) RunLoad(stop context.Context, activity string, work func(stop c
 	r.stopped = stop.Err() != nil
 }
 
-// Each calls do for the numbers below n, all at once, and returns the error of the lowest that fails.
+// Each calls do for the numbers below n, all at once, and returns the error of the lowest that
+// fails.
 func Each[N int | int32](n N, do func(N) error) error {
 	errs := make([]error, n)
 	var running sync.WaitGroup

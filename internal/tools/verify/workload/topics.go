@@ -46,8 +46,8 @@ type ownTopic struct {
 // ErrRejected is in the error of a CreateTopic that the cluster has refused for good.
 var ErrRejected = errors.New("create topic")
 
-// CreateTopic creates a topic whose records never expire, with any further configs, and waits for its
-// leaders. The run deletes it at the end. The creation outlasts stop, since the deletion could
+// CreateTopic creates a topic whose records never expire, with any further configs, and waits for
+// its leaders. The run deletes it at the end. The creation outlasts stop, since the deletion could
 // otherwise overtake it.
 func (r *Runner) CreateTopic(ctx, stop context.Context, t Topic, configs map[string]string) (rawclient.Topic, error) {
 	ours, err := r.create(ctx, t, configs)
@@ -99,7 +99,8 @@ func (r *Runner) create(ctx context.Context, t Topic, more map[string]string) (o
 	return ours, err
 }
 
-// AwaitLeaders waits until that many partitions of a topic have a leader, and returns it with its ID.
+// AwaitLeaders waits until that many partitions of a topic have a leader, and returns it with its
+// ID.
 func (r *Runner) AwaitLeaders(ctx context.Context, name string, partitions int32) (rawclient.Topic, error) {
 	topic := rawclient.Topic{Name: name}
 	for partition := range partitions {
@@ -118,7 +119,8 @@ func (r *Runner) AwaitLeaders(ctx context.Context, name string, partitions int32
 	return topic, nil
 }
 
-// deleteTopics deletes the run's topics, except those to be kept. Its only error is a *LeftoverError.
+// deleteTopics deletes the run's topics, except those to be kept. Its only error is a
+// *LeftoverError.
 func (r *Runner) deleteTopics(ctx context.Context) error {
 	var left LeftoverError
 	for _, t := range r.topics {

@@ -69,8 +69,8 @@ func CutPower(nodes int) *Fault {
 
 func bootIDFile(r *chaos.Run, node int) string { return r.Path(fmt.Sprintf("node-%d.boot", node+1)) }
 
-// withBootID returns a wrapper that runs a node in a mount namespace, where it reads its boot ID from
-// bootIDFile.
+// withBootID returns a wrapper that runs a node in a mount namespace, where it reads its boot ID
+// from bootIDFile.
 func withBootID(r *chaos.Run, node int) []string {
 	const script = `mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"`
 	return []string{"unshare", "-Urm", "sh", "-c", script, bootIDFile(r, node)}

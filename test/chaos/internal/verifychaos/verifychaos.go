@@ -1,8 +1,8 @@
 // Package verifychaos runs `oncemq verify --chaos` against three broker processes, and meanwhile
 // injects faults into them.
 //
-// A test fails unless verify passes, a node has had a fault during the load, and no broker has exited
-// by itself. The seed repeats the order of the faults but not their timing.
+// A test fails unless verify passes, a node has had a fault during the load, and no broker has
+// exited by itself. The seed repeats the order of the faults but not their timing.
 package verifychaos
 
 import (
