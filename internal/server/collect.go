@@ -3,67 +3,49 @@ package server
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/oncemq/oncemq/internal/base/scrape"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 var (
-	connectionsDesc = prometheus.NewDesc("oncemq_connections", "Open Kafka client connections.", nil, nil)
-	pendingDesc     = prometheus.NewDesc("oncemq_connections_pending", "Open connections that have not completed their TLS handshake or SASL login.", nil, nil)
-	waitingDesc     = prometheus.NewDesc("oncemq_produce_requests_waiting", "Produce requests that have been read and await a response.", nil, nil)
-	memoryDesc      = prometheus.NewDesc("oncemq_request_memory_bytes",
-		"Memory reserved for requests and responses beyond each connection's own allowance, by budget.", []string{"budget"}, nil)
-	memoryMaxDesc = prometheus.NewDesc("oncemq_request_memory_max_bytes", "Limit of oncemq_request_memory_bytes; connections wait at the limit.",
-		[]string{"budget"}, nil)
-	aclsDesc              = prometheus.NewDesc("oncemq_acls", "ACLs in the cluster metadata.", nil, nil)
-	aclModeDesc           = prometheus.NewDesc("oncemq_acl_mode", "1 for the cluster's ACL mode: off, audit or enforce.", []string{"mode"}, nil)
-	sessionsDesc          = prometheus.NewDesc("oncemq_fetch_sessions", "Open fetch sessions.", nil, nil)
-	sessionPartitionsDesc = prometheus.NewDesc("oncemq_fetch_session_partitions", "Partitions in all fetch sessions.", nil, nil)
-	shareSessionsDesc     = prometheus.NewDesc("oncemq_share_sessions", "Open share sessions.", nil, nil)
-	evictedDesc           = prometheus.NewDesc("oncemq_fetch_session_evictions_total", "Fetch sessions evicted because the session cache was full.", nil, nil)
+	memoryReserved = scrape.Gauges("oncemq_request_memory_bytes", "Memory reserved for requests and responses beyond each connection's own allowance, by budget.", "budget")
+	memoryLimit    = scrape.Gauges("oncemq_request_memory_max_bytes", "Limit of oncemq_request_memory_bytes; connections wait at the limit.", "budget")
+	aclMode        = scrape.Gauges("oncemq_acl_mode", "1 for the cluster's ACL mode: off, audit or enforce.", "mode")
 )
 
-func (s *Server) collectors() []prometheus.Collector {
-	return append(s.Metrics.Collectors(), s.loginMetrics.results, s.loginMetrics.refusals, &s.throttling)
-}
-
-// Describe implements prometheus.Collector.
-func (s *Server) Describe(to chan<- *prometheus.Desc) {
-	for _, c := range s.collectors() {
-		c.Describe(to)
-	}
-	for _, d := range []*prometheus.Desc{connectionsDesc, pendingDesc, waitingDesc, memoryDesc, memoryMaxDesc, aclsDesc, aclModeDesc, sessionsDesc, sessionPartitionsDesc, evictedDesc, shareSessionsDesc} {
-		to <- d
-	}
-}
+// Describe implements prometheus.Collector. Like a scrape.Func, it describes nothing in advance.
+func (*Server) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (s *Server) Collect(to chan<- prometheus.Metric) {
-	for _, c := range s.collectors() {
+	for _, c := range append(s.Metrics.Collectors(), s.loginMetrics.results, s.loginMetrics.refusals) {
 		c.Collect(to)
 	}
-	gauge := func(d *prometheus.Desc, value int64, labels ...string) {
-		to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(value), labels...)
-	}
+	sink := scrape.Sink(to)
+	s.throttling.collect(sink)
+
 	var open, pending, waiting int64
 	if g := s.serving.Load(); g != nil {
 		open = int64(g.each(func(c *connection) { waiting += c.activity.inFlight.Load() }))
 		pending = int64(g.pendingLogins())
 	}
-	gauge(connectionsDesc, open)
-	gauge(pendingDesc, pending)
-	gauge(waitingDesc, waiting)
+	sink.Gauge("oncemq_connections", float64(open), "Open Kafka client connections.")
+	sink.Gauge("oncemq_connections_pending", float64(pending), "Open connections that have not completed their TLS handshake or SASL login.")
+	sink.Gauge("oncemq_produce_requests_waiting", float64(waiting), "Produce requests that have been read and await a response.")
+
 	view := s.Node.Topics()
-	gauge(aclsDesc, int64(view.ACLs().Len()))
-	gauge(aclModeDesc, 1, string(view.ACLMode()))
+	sink.Gauge("oncemq_acls", float64(view.ACLs().Len()), "ACLs in the cluster metadata.")
+	sink.Put(aclMode, 1, string(view.ACLMode()))
+
 	sessions, size, evicted := s.Fetch.SessionStats()
-	gauge(sessionsDesc, int64(sessions))
-	gauge(sessionPartitionsDesc, int64(size.Partitions))
-	to <- prometheus.MustNewConstMetric(evictedDesc, prometheus.CounterValue, float64(evicted))
-	gauge(shareSessionsDesc, int64(s.shares.Sessions()))
+	sink.Gauge("oncemq_fetch_sessions", float64(sessions), "Open fetch sessions.")
+	sink.Gauge("oncemq_fetch_session_partitions", float64(size.Partitions), "Partitions in all fetch sessions.")
+	sink.Counter("oncemq_fetch_session_evictions_total", float64(evicted), "Fetch sessions evicted because the session cache was full.")
+	sink.Gauge("oncemq_share_sessions", float64(s.shares.Sessions()), "Open share sessions.")
+
 	for _, b := range namedBudgets(&s.Budgets) {
-		mem, limit := b.budget.Reserved(), b.budget.Limit()
-		gauge(memoryDesc, mem, b.name)
-		gauge(memoryMaxDesc, limit, b.name)
+		sink.Put(memoryReserved, float64(b.budget.Reserved()), b.name)
+		sink.Put(memoryLimit, float64(b.budget.Limit()), b.name)
 	}
 }
 

@@ -6,9 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/scrape"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -41,32 +40,17 @@ type throttling struct {
 	mutedFor         atomic.Int64 // the total time.Duration of all connections
 }
 
-var (
-	throttledDesc = prometheus.NewDesc("oncemq_quota_exceeded_total",
-		"Times that a client exceeded a quota, by key.", []string{"quota"}, nil)
-	mutedDesc = prometheus.NewDesc("oncemq_quota_muted_connections",
-		"Connections with a request that waits for a quota.", nil, nil)
-	mutedForDesc = prometheus.NewDesc("oncemq_quota_muted_seconds_total",
-		"Time that requests have waited for quotas.", nil, nil)
-	bucketsDesc = prometheus.NewDesc("oncemq_quota_buckets",
-		"Token buckets of the users, client IDs and IP addresses with a quota.", nil, nil)
-)
+var quotaExceeded = scrape.Counters("oncemq_quota_exceeded_total", "Times that a client exceeded a quota, by key.", "quota")
 
-// Describe implements prometheus.Collector.
-func (t *throttling) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByCollect(t, to) }
-
-// Collect implements prometheus.Collector.
-func (t *throttling) Collect(to chan<- prometheus.Metric) {
+func (t *throttling) collect(s scrape.Sink) {
 	buckets, throttled := t.limiter.Stats()
 	for kind, n := range throttled {
-		name := quota.Kind(kind).String()
-		to <- prometheus.MustNewConstMetric(throttledDesc, prometheus.CounterValue, float64(n), name)
+		s.Put(quotaExceeded, float64(n), quota.Kind(kind).String())
 	}
 
-	mutedFor := time.Duration(t.mutedFor.Load())
-	to <- prometheus.MustNewConstMetric(mutedDesc, prometheus.GaugeValue, float64(t.muted.Load()))
-	to <- prometheus.MustNewConstMetric(mutedForDesc, prometheus.CounterValue, mutedFor.Seconds())
-	to <- prometheus.MustNewConstMetric(bucketsDesc, prometheus.GaugeValue, float64(buckets))
+	s.Gauge("oncemq_quota_muted_connections", float64(t.muted.Load()), "Connections with a request that waits for a quota.")
+	s.Counter("oncemq_quota_muted_seconds_total", time.Duration(t.mutedFor.Load()).Seconds(), "Time that requests have waited for quotas.")
+	s.Gauge("oncemq_quota_buckets", float64(buckets), "Token buckets of the users, client IDs and IP addresses with a quota.")
 }
 
 // awaitQuota mutes the connection until its earlier requests are within their quotas (KIP-219), and
