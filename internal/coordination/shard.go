@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
@@ -214,10 +215,7 @@ type signal chan struct{}
 
 // Changed implements partition.Watcher.
 func (b signal) Changed() {
-	select {
-	case b <- struct{}{}:
-	default:
-	}
+	workqueue.Signal(b)
 }
 
 // execute runs a queued request.

@@ -185,11 +185,3 @@ func (r *Relay) workerOf(ctx, roundCtx context.Context, topic string) *worker {
 	})
 	return w
 }
-
-// notify puts a signal into a channel with room for one, unless it has one already.
-func notify(signal chan<- struct{}) {
-	select {
-	case signal <- struct{}{}:
-	default:
-	}
-}

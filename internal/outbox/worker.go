@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/outbox/store"
 )
 
@@ -59,7 +60,7 @@ func newWorker(r *Relay, topic string) *worker {
 
 // wake asks for a round, and reports whether the worker has a permit.
 func (w *worker) wake() bool {
-	notify(w.woken)
+	workqueue.Signal(w.woken)
 	return w.permit.Load() != nil
 }
 
@@ -112,7 +113,7 @@ func (w *worker) noteRound(err error) {
 
 	w.fairness.skipped = nil
 	w.permit.Store(nil)
-	notify(w.failed)
+	workqueue.Signal(w.failed)
 }
 
 // round sends the first pending rows, and reports whether another round should follow at once.

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 )
 
 // BurstLines is the number of lines per message and Interval that a Summarizer writes in full. It
@@ -64,7 +66,7 @@ func (s *Summarizer) Logger() *slog.Logger { return slog.New(&handler{s: s, out:
 func (s *Summarizer) Close() {
 	s.mu.Lock()
 	s.closed = true
-	s.wakeWriter()
+	workqueue.Signal(s.wake)
 	s.mu.Unlock()
 	s.writer.Wait()
 }
@@ -87,7 +89,7 @@ func (s *Summarizer) add(h *handler, r slog.Record) bool {
 		s.running = true
 		s.writer.Go(s.run)
 	}
-	s.wakeWriter()
+	workqueue.Signal(s.wake)
 	return true
 }
 
@@ -105,13 +107,6 @@ func (s *Summarizer) burstOf(message string) *burst {
 	b := &burst{message: message, end: s.now().Add(Interval)}
 	s.bursts = append(s.bursts, b)
 	return b
-}
-
-func (s *Summarizer) wakeWriter() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
 }
 
 // run writes lines until no burst is open. It holds no lock while it writes.

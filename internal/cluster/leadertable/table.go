@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
@@ -90,7 +91,7 @@ func (t *Table) ApplyLocal(g raftid.Group, r Row) {
 			t.local[g] = Row{Term: r.Term} // the new leader announces itself
 		}
 		t.unsent[g] = struct{}{}
-		t.wakeSender()
+		workqueue.Signal(t.pending)
 	}
 }
 
@@ -213,14 +214,7 @@ func (t *Table) RequestFullSync(node uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.needFullSync[node] = true
-	t.wakeSender()
-}
-
-func (t *Table) wakeSender() {
-	select {
-	case t.pending <- struct{}{}:
-	default:
-	}
+	workqueue.Signal(t.pending)
 }
 
 // WakeWatchers closes the channel from Changed, for related changes outside the table such as a

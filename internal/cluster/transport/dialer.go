@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/delay"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
@@ -220,8 +221,5 @@ func (p *peer) recordAnswer(ch channel, address string, err error, ticks int64) 
 		}
 	}
 
-	select {
-	case p.t.answered <- struct{}{}:
-	default:
-	}
+	workqueue.Signal(p.t.answered)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 )
 
@@ -178,10 +179,7 @@ func (p *peer) attach(c *connection) *rejection {
 // redial ends the dialers' backoff.
 func (p *peer) redial() {
 	for _, retry := range p.retries {
-		select {
-		case retry <- struct{}{}:
-		default:
-		}
+		workqueue.Signal(retry)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 )
 
 const (
@@ -106,10 +107,7 @@ func newQueue(max int) *queue {
 }
 
 func (q *queue) signal() {
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	workqueue.Signal(q.wake)
 }
 
 // pushResult is the outcome of a push.

@@ -22,6 +22,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/security"
 )
 
@@ -139,10 +140,7 @@ func (l *Log) Record(e Event) {
 	}
 	l.markGap()
 	l.queue = append(l.queue, line...)
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
+	workqueue.Signal(l.wake)
 }
 
 // Counts returns how many events were passed to Record, and how many of them were dropped.

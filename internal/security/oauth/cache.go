@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/delay"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 )
 
 const (
@@ -70,10 +71,7 @@ func (c *keyCache) close() {
 func (c *keyCache) find(ctx context.Context, id string, signed time.Time) (keySet, error) {
 	keys, fetched := c.current()
 	if len(keys.find(id)) == 0 && fetched != nil {
-		select {
-		case c.wanted <- struct{}{}:
-		default:
-		}
+		workqueue.Signal(c.wanted)
 		ctx, cancel := context.WithTimeout(ctx, fetchWait)
 		defer cancel()
 		select {

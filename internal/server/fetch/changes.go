@@ -3,6 +3,7 @@ package fetch
 import (
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -53,10 +54,7 @@ func (p *fetchedPartition) Changed() {
 	c.changed = append(c.changed, p)
 	c.mu.Unlock()
 
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	workqueue.Signal(c.wake)
 }
 
 // take returns the partitions that changed since the previous call. The slice is valid until the

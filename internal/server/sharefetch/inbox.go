@@ -3,6 +3,7 @@ package sharefetch
 import (
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
 )
@@ -74,10 +75,7 @@ func (b *inbox) add(e event) bool {
 
 	b.events = append(b.events, e)
 	if e.kind != declined { // which matters only after another event has freed a claim
-		select {
-		case b.wake <- struct{}{}:
-		default:
-		}
+		workqueue.Signal(b.wake)
 	}
 	return true
 }

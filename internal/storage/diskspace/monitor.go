@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -106,10 +107,7 @@ func (m *Monitor) Full() bool { return m.full.Load() }
 func (m *Monitor) ReportFull(error) {
 	m.full.Store(true)
 	m.allowance.exhaust()
-	select {
-	case m.writeFailed <- struct{}{}:
-	default:
-	}
+	workqueue.Signal(m.writeFailed)
 }
 
 // Run polls the free space and retries parked writers until ctx ends. Call it once.

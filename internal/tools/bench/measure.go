@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 )
 
 // sampleInterval is the time between samples of memory and checks for a stall.
@@ -119,10 +121,7 @@ func (m *measurement) windowEnd() time.Duration { return time.Duration(m.end.Loa
 
 func (m *measurement) notify() {
 	if m.sent.Load() {
-		select {
-		case m.changed <- struct{}{}:
-		default:
-		}
+		workqueue.Signal(m.changed)
 	}
 }
 
