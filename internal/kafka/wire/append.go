@@ -4,20 +4,17 @@ import (
 	"encoding/binary"
 	"math"
 
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // messageBytesMax limits an error message in a response. A non-compact string has a 16-bit length.
 const messageBytesMax = 4096
 
-func appendUvarint(dst []byte, v uint32) []byte {
-	return binary.AppendUvarint(dst, uint64(v))
-}
-
 // appendArrayLength appends the length of a non-null array.
 func appendArrayLength(dst []byte, n int, flexible bool) []byte {
 	if flexible {
-		return appendUvarint(dst, uint32(n)+1)
+		return kbin.AppendUvarint(dst, uint32(n)+1)
 	}
 	return binary.BigEndian.AppendUint32(dst, uint32(n))
 }
@@ -26,7 +23,7 @@ func appendArrayLength(dst []byte, n int, flexible bool) []byte {
 // a flexible request, so truncation here means a caller's bug.
 func appendString(dst []byte, s string, flexible bool) []byte {
 	if flexible {
-		dst = appendUvarint(dst, uint32(len(s))+1)
+		dst = kbin.AppendUvarint(dst, uint32(len(s))+1)
 	} else {
 		s = s[:min(len(s), math.MaxInt16)]
 		dst = binary.BigEndian.AppendUint16(dst, uint16(len(s)))

@@ -19,8 +19,7 @@ func RequestClusterVersion(req *kmsg.MetadataRequest) { req.UnknownTags.Set(clus
 
 // RequestsClusterVersion reports whether req asks for the cluster version.
 func RequestsClusterVersion(req *kmsg.MetadataRequest) bool {
-	_, wants := findTag(&req.UnknownTags, clusterVersionTag)
-	return wants
+	return hasTag(&req.UnknownTags, clusterVersionTag)
 }
 
 // SetClusterVersion attaches the cluster version to a response.
@@ -29,7 +28,7 @@ func SetClusterVersion(resp *kmsg.MetadataResponse, version uint16) {
 }
 
 // HasEarlierDefaults reports whether the response to such a request comes from a cluster below
-// version 6. Releases up to 0.5.0 report no version.
+// version 6. So does a response without a version.
 func HasEarlierDefaults(resp *kmsg.MetadataResponse) bool {
 	b, _ := findTag(&resp.UnknownTags, clusterVersionTag)
 	return len(b) != 2 || binary.BigEndian.Uint16(b) < 6

@@ -63,8 +63,7 @@ func AppendIsolationRequest(dst []byte, known KnownConflicts) []byte {
 // RejectsConflicts reports whether the conflicts in the Outcomes of a response partition are
 // rejected. The request must have had KeySource.Isolates.
 func RejectsConflicts(p *kmsg.ProduceResponseTopicPartition) bool {
-	_, found := findTag(&p.UnknownTags, isolationTag)
-	return found
+	return hasTag(&p.UnknownTags, isolationTag)
 }
 
 // MsgKeyConflict is the record error with which dedup.conflict=reject names a conflict.

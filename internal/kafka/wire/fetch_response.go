@@ -3,6 +3,8 @@ package wire
 import (
 	"cmp"
 	"encoding/binary"
+
+	"github.com/twmb/franz-go/pkg/kbin"
 )
 
 // FetchResult is one partition of a Fetch response, without its records.
@@ -162,7 +164,7 @@ func (e *FetchEncoder) lengthSize(n int) int {
 	if !e.flexible() {
 		return 4
 	}
-	return uvarintSize(uint32(n) + 1)
+	return kbin.UvarintLen(uint32(n) + 1)
 }
 
 // EndTopic ends a topic.

@@ -25,8 +25,7 @@ func RequestGaps(req *kmsg.ListOffsetsRequest) { req.UnknownTags.Set(gapsTag, ni
 
 // RequestsGaps reports whether req asks for offset gaps.
 func RequestsGaps(req *kmsg.ListOffsetsRequest) bool {
-	_, wants := findTag(&req.UnknownTags, gapsTag)
-	return wants
+	return hasTag(&req.UnknownTags, gapsTag)
 }
 
 // SetGaps attaches offset gaps to a response partition, if there are any.

@@ -29,8 +29,7 @@ func RequestGrowth(req *kmsg.MetadataRequest) { req.UnknownTags.Set(growthTag, n
 
 // RequestsGrowth reports whether req asks which partitions lack replicas.
 func RequestsGrowth(req *kmsg.MetadataRequest) bool {
-	_, wants := findTag(&req.UnknownTags, growthTag)
-	return wants
+	return hasTag(&req.UnknownTags, growthTag)
 }
 
 // SetGrowth attaches g to a response partition, unless it is zero.

@@ -2,7 +2,6 @@ package wire
 
 import (
 	"encoding/binary"
-	"math"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -25,8 +24,7 @@ func RequestIdle(request *kmsg.Tags) { request.Set(idleTag, nil) }
 
 // HasIdle reports whether a request has passed through RequestIdle or SetIdle.
 func HasIdle(request *kmsg.Tags) bool {
-	_, found := findTag(request, idleTag)
-	return found
+	return hasTag(request, idleTag)
 }
 
 // SetIdle attaches a time to a group of a response or to a DeleteGroups request, unless the time is
@@ -44,6 +42,5 @@ func Idle(tags *kmsg.Tags) (_ time.Duration, ok bool) {
 		return 0, false
 	}
 
-	const millisMax = uint64(math.MaxInt64 / time.Millisecond)
-	return time.Duration(min(binary.BigEndian.Uint64(b), millisMax)) * time.Millisecond, true
+	return time.Duration(min(binary.BigEndian.Uint64(b), uint64(millisMax))) * time.Millisecond, true
 }

@@ -87,7 +87,7 @@ func SetKeyCoverage(p *kmsg.DescribeProducersResponseTopicPartition, c KeyCovera
 }
 
 // KeyCoverageOf is the inverse of SetKeyCoverage. It returns nil if the field is malformed, or the
-// broker is Kafka or a release up to 0.4.0.
+// broker is not OnceMQ.
 func KeyCoverageOf(p *kmsg.DescribeProducersResponseTopicPartition) *KeyCoverage {
 	b, _ := findTag(&p.UnknownTags, keyCoverageTag)
 

@@ -2,7 +2,6 @@ package wire
 
 import (
 	"encoding/binary"
-	"math"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -46,6 +45,6 @@ func KeyWindowOf(p *kmsg.ListOffsetsResponseTopicPartition) (remaining time.Dura
 	if len(b) < 8 {
 		return 0, false
 	}
-	millis := min(binary.BigEndian.Uint64(b), uint64(math.MaxInt64/time.Millisecond))
+	millis := min(binary.BigEndian.Uint64(b), uint64(millisMax))
 	return time.Duration(millis) * time.Millisecond, true
 }

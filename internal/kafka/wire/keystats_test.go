@@ -18,9 +18,8 @@ func TestKeyStatsTellAbsentTotalsFromZero(t *testing.T) {
 		}
 		b, _ := findTag(&p.UnknownTags, keyStatsTag)
 		p.UnknownTags.Set(keyStatsTag, b[:32])
-		want.Totals = nil
-		if got := KeyStatsOf(&p); !reflect.DeepEqual(got, &want) {
-			t.Errorf("stats from release 0.2.0 = %+v, want %+v", got, want)
+		if got := KeyStatsOf(&p); got != nil {
+			t.Errorf("truncated stats = %+v, want nil", got)
 		}
 	}
 }

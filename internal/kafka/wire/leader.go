@@ -1,6 +1,10 @@
 package wire
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+)
 
 // CurrentLeader is a partition's leader and leader epoch. The zero value is omitted from responses.
 type CurrentLeader struct {
@@ -52,11 +56,11 @@ func appendLeaderTag(dst []byte, tag byte, l CurrentLeader) []byte {
 
 // appendEndpointsTag appends a response's tagged fields, with the endpoints as the only one.
 func appendEndpointsTag(dst []byte, endpoints []Endpoint) []byte {
-	size := uvarintSize(uint32(len(endpoints)) + 1)
+	size := kbin.UvarintLen(uint32(len(endpoints)) + 1)
 	for i := range endpoints {
 		size += endpoints[i].size()
 	}
-	dst = appendUvarint(append(dst, 1, endpointsTag), uint32(size))
+	dst = kbin.AppendUvarint(append(dst, 1, endpointsTag), uint32(size))
 	dst = appendArrayLength(dst, len(endpoints), true)
 	for i := range endpoints {
 		e := &endpoints[i]
@@ -75,18 +79,9 @@ func appendEndpointsTag(dst []byte, endpoints []Endpoint) []byte {
 
 // size returns the endpoint's encoded size.
 func (e *Endpoint) size() int {
-	size := 4 + uvarintSize(uint32(len(e.Host))+1) + len(e.Host) + 4 + 1 + 1
+	size := 4 + kbin.UvarintLen(uint32(len(e.Host))+1) + len(e.Host) + 4 + 1 + 1
 	if e.Rack != "" {
-		size += uvarintSize(uint32(len(e.Rack))+1) + len(e.Rack) - 1
-	}
-	return size
-}
-
-// uvarintSize returns the encoded size of v.
-func uvarintSize(v uint32) int {
-	size := 1
-	for ; v >= 0x80; v >>= 7 {
-		size++
+		size += kbin.UvarintLen(uint32(len(e.Rack))+1) + len(e.Rack) - 1
 	}
 	return size
 }

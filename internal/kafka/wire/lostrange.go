@@ -14,14 +14,13 @@ const lostRangeTag = 20325
 // LostRangeBytes is the most that SetLostRange adds to a partition.
 const LostRangeBytes = 8 + lostrange.Bytes
 
-// RequestLostRange makes req ask for lost ranges, which only OnceMQ after release 0.4.0 returns. Like
-// RequestKeyStats, it needs a request that is sent directly to the leader.
+// RequestLostRange makes req ask for lost ranges, which only OnceMQ returns. Like RequestKeyStats, it
+// needs a request that is sent directly to the leader.
 func RequestLostRange(req *kmsg.ListOffsetsRequest) { req.UnknownTags.Set(lostRangeTag, nil) }
 
 // RequestsLostRange reports whether req asks for lost ranges.
 func RequestsLostRange(req *kmsg.ListOffsetsRequest) bool {
-	_, wants := findTag(&req.UnknownTags, lostRangeTag)
-	return wants
+	return hasTag(&req.UnknownTags, lostRangeTag)
 }
 
 // SetLostRange attaches a lost range to a response partition, unless it is empty.

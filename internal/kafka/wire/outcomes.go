@@ -99,7 +99,7 @@ func (o Outcomes) WithheldAfter(conflicts int) Outcomes {
 }
 
 // OutcomesOf returns the Outcomes of a response partition. It returns nil if they were not requested,
-// the topic has no idempotency keys, or the broker is Apache Kafka or OnceMQ up to 0.3.0.
+// the topic has no idempotency keys, or the broker is not OnceMQ.
 func OutcomesOf(p *kmsg.ProduceResponseTopicPartition) Outcomes {
 	value, found := findTag(&p.UnknownTags, outcomesTag)
 	if !found {

@@ -12,6 +12,5 @@ func KeepOffsets(req *kmsg.AlterShareGroupOffsetsRequest) { req.UnknownTags.Set(
 
 // KeepsOffsets reports whether req has passed through KeepOffsets.
 func KeepsOffsets(req *kmsg.AlterShareGroupOffsetsRequest) bool {
-	_, keeps := findTag(&req.UnknownTags, keepOffsetsTag)
-	return keeps
+	return hasTag(&req.UnknownTags, keepOffsetsTag)
 }

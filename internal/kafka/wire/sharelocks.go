@@ -7,8 +7,7 @@ import (
 )
 
 // shareLocksTag is a OnceMQ tagged field of a partition in the response to
-// DescribeShareGroupOffsets. It holds the fields of ShareLocks, as big-endian i64. Release 0.4.0
-// sends only the first two, and ignores the third.
+// DescribeShareGroupOffsets. It holds the fields of ShareLocks, as big-endian i64.
 const shareLocksTag = 20321
 
 // ShareLocksBytes is the most that SetShareLocks adds to a partition.
@@ -24,26 +23,14 @@ type ShareLocks struct {
 
 // SetShareLocks attaches the counts to a response partition.
 func SetShareLocks(p *kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition, l ShareLocks) {
-	b := binary.BigEndian.AppendUint64(nil, uint64(l.Locked))
-	b = binary.BigEndian.AppendUint64(b, uint64(l.DeadLetters))
-	b = binary.BigEndian.AppendUint64(b, uint64(l.Delayed))
+	b, _ := binary.Append(nil, binary.BigEndian, l) // its size is fixed
 	p.UnknownTags.Set(shareLocksTag, b)
 }
 
 // ShareLocksOf returns the counts of a response partition. It returns false if the broker is not
 // OnceMQ, or could not ask the partition's leader.
-func ShareLocksOf(p *kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition) (ShareLocks, bool) {
+func ShareLocksOf(p *kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition) (l ShareLocks, ok bool) {
 	b, _ := findTag(&p.UnknownTags, shareLocksTag)
-	if len(b) < 16 {
-		return ShareLocks{}, false
-	}
-
-	l := ShareLocks{
-		Locked:      int64(binary.BigEndian.Uint64(b)),
-		DeadLetters: int64(binary.BigEndian.Uint64(b[8:])),
-	}
-	if len(b) >= 24 { // a broker that omits the field delays no record
-		l.Delayed = int64(binary.BigEndian.Uint64(b[16:]))
-	}
-	return l, true
+	_, err := binary.Decode(b, binary.BigEndian, &l)
+	return l, err == nil
 }

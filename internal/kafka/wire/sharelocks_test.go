@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func TestShareLocksOfRelease040HaveNoDelayedRecords(t *testing.T) {
+func TestShareLocksNeedAllCounts(t *testing.T) {
 	var p kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition
 	want := ShareLocks{Locked: 1, DeadLetters: 2, Delayed: 3}
 	SetShareLocks(&p, want)
@@ -16,7 +16,7 @@ func TestShareLocksOfRelease040HaveNoDelayedRecords(t *testing.T) {
 
 	b, _ := findTag(&p.UnknownTags, shareLocksTag)
 	p.UnknownTags.Set(shareLocksTag, b[:16])
-	if got, ok := ShareLocksOf(&p); got != (ShareLocks{Locked: 1, DeadLetters: 2}) || !ok {
-		t.Errorf("locks of 16 bytes = %+v, %v, want the first two counts", got, ok)
+	if got, ok := ShareLocksOf(&p); got != (ShareLocks{}) || ok {
+		t.Errorf("locks of 16 bytes = %+v, %v, want none", got, ok)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -26,6 +27,14 @@ func findTag(tags *kmsg.Tags, wanted uint32) (value []byte, found bool) {
 	})
 	return value, found
 }
+
+func hasTag(tags *kmsg.Tags, wanted uint32) bool {
+	_, found := findTag(tags, wanted)
+	return found
+}
+
+// millisMax is the most milliseconds that a time.Duration holds.
+const millisMax = int64(math.MaxInt64 / time.Millisecond)
 
 // windowsTag is a OnceMQ tagged field of DescribeProducers. In a request it is empty and asks for
 // the producers' windows. In a response partition it holds, per producer in response order and
@@ -63,8 +72,7 @@ func RequestProducerWindows(req *kmsg.DescribeProducersRequest) { req.UnknownTag
 
 // RequestsProducerWindows reports whether req asks for producer windows.
 func RequestsProducerWindows(req *kmsg.DescribeProducersRequest) bool {
-	_, wants := findTag(&req.UnknownTags, windowsTag)
-	return wants
+	return hasTag(&req.UnknownTags, windowsTag)
 }
 
 // AppendTo appends the encoded window to dst.
@@ -96,28 +104,19 @@ func ProducerWindows(p *kmsg.DescribeProducersResponseTopicPartition) ([]Produce
 }
 
 func parseWindows(b []byte, producers int) ([]ProducerWindow, error) {
+	r := fields.NewReader(b)
 	windows := make([]ProducerWindow, producers)
 	for i := range windows {
-		if len(b) < 9 || len(b) < 9+int(b[8])*windowBatchBytes || b[8] > WindowMax {
-			return nil, errWindows
-		}
-		idle := binary.BigEndian.Uint64(b)
-		if idle > uint64(math.MaxInt64/time.Millisecond) {
-			return nil, errWindows
-		}
+		idle := r.Natural()
+		r.Require(idle <= millisMax)
 		windows[i].Idle = time.Duration(idle) * time.Millisecond
-		windows[i].Batches = make([]WindowBatch, b[8])
-		b = b[9:]
+		windows[i].Batches = make([]WindowBatch, r.Enum(0, WindowMax))
 		for j := range windows[i].Batches {
-			windows[i].Batches[j] = WindowBatch{
-				First: batch.Sequence(binary.BigEndian.Uint32(b)),
-				Last:  batch.Sequence(binary.BigEndian.Uint32(b[4:])),
-				Base:  batch.Offset(binary.BigEndian.Uint64(b[8:])),
-			}
-			b = b[windowBatchBytes:]
+			windows[i].Batches[j] = WindowBatch{First: batch.Sequence(r.Int32()), Last: batch.Sequence(r.Int32()), Base: batch.Offset(r.Int64())}
 		}
 	}
-	if len(b) > 0 {
+
+	if !r.Done() {
 		return nil, errWindows
 	}
 	return windows, nil
@@ -137,8 +136,7 @@ func RequestCorruptReplicas(req *kmsg.MetadataRequest) { req.UnknownTags.Set(cor
 
 // RequestsCorruptReplicas reports whether req asks for the corrupt replicas.
 func RequestsCorruptReplicas(req *kmsg.MetadataRequest) bool {
-	_, wants := findTag(&req.UnknownTags, corruptTag)
-	return wants
+	return hasTag(&req.UnknownTags, corruptTag)
 }
 
 // SetCorruptReplicas attaches the nodes with a corrupt replica to a response partition.
@@ -168,11 +166,10 @@ func CorruptReplicas(p *kmsg.MetadataResponseTopicPartition) []int32 {
 // needs only the right to describe the topic. In a request it is empty and asks for KeyStats. In a
 // response partition it holds, each a big-endian i64: keys held, effective window in milliseconds,
 // duplicates, conflicts, and the four KeyTotals, which are -1 if there are none. The spelling follows,
-// after its length u8, and then the unread offsets i64 unless they are 0. Release 0.2.0 sends only the
-// first four fields. Readers ignore further bytes.
+// after its length u8, and then the unread offsets i64 unless they are 0. Readers ignore further bytes.
 const keyStatsTag = 20303
 
-const keyStatsValueBytesMin, keyStatsValueBytes = 4 * 8, 8 * 8
+const keyStatsValueBytes = 8 * 8
 
 // KeyStatsBytes is the most that SetKeyStats adds to a partition.
 const KeyStatsBytes = 8 + keyStatsValueBytes + 1 + math.MaxUint8 + 8
@@ -204,8 +201,7 @@ func RequestKeyStats(req *kmsg.ListOffsetsRequest) { req.UnknownTags.Set(keyStat
 
 // RequestsKeyStats reports whether req asks for KeyStats.
 func RequestsKeyStats(req *kmsg.ListOffsetsRequest) bool {
-	_, wants := findTag(&req.UnknownTags, keyStatsTag)
-	return wants
+	return hasTag(&req.UnknownTags, keyStatsTag)
 }
 
 // SetKeyStats attaches s to a response partition.
@@ -226,24 +222,18 @@ func SetKeyStats(p *kmsg.ListOffsetsResponseTopicPartition, s KeyStats) {
 // requested or are malformed, the topic has no idempotency keys, or the broker is not OnceMQ.
 func KeyStatsOf(p *kmsg.ListOffsetsResponseTopicPartition) *KeyStats {
 	b, _ := findTag(&p.UnknownTags, keyStatsTag)
-	if len(b) < keyStatsValueBytesMin {
+	r := fields.NewReader(b)
+	held, window := r.Int64(), r.Natural()
+	s := &KeyStats{Held: held, Window: time.Duration(window) * time.Millisecond, Duplicates: r.Int64(), Conflicts: r.Int64()}
+	if totals := (KeyTotals{r.Int64(), r.Int64(), r.Int64(), r.Int64()}); totals.Stored >= 0 {
+		s.Totals = &totals
+	}
+	s.Spelling = string(r.Span(int(r.Uint8())))
+	if !r.Ok() || window > millisMax {
 		return nil
 	}
-	field := func(i int) int64 { return int64(binary.BigEndian.Uint64(b[8*i:])) }
-	window := field(1)
-	if window < 0 || window > int64(math.MaxInt64/time.Millisecond) {
-		return nil
-	}
-	s := &KeyStats{Held: field(0), Window: time.Duration(window) * time.Millisecond, Duplicates: field(2), Conflicts: field(3)}
-	if len(b) >= keyStatsValueBytes && field(4) >= 0 {
-		s.Totals = &KeyTotals{field(4), field(5), field(6), field(7)}
-	}
-	if rest := b[min(len(b), keyStatsValueBytes):]; len(rest) > 0 && len(rest) > int(rest[0]) {
-		s.Spelling = string(rest[1:][:rest[0]])
-		if rest = rest[1+len(s.Spelling):]; len(rest) >= 8 {
-			s.Unread = max(int64(binary.BigEndian.Uint64(rest)), 0)
-		}
-	}
+
+	s.Unread = r.Natural() // 0 if it is absent
 	return s
 }
 
@@ -273,12 +263,11 @@ type KeySource struct {
 	// Unmixed, in a Produce request of an HTTP session, makes the response true for each record. The
 	// partition rejects a batch that has both new records and duplicates with INVALID_RECORD, and names
 	// the duplicates. A rejection for conflicts names all of them, if the caller may read the topic.
-	// Release 0.2.0 ignores it.
 	Unmixed bool
-	// Outcomes, in a Produce request, asks for the Outcomes of each batch. Release 0.3.0 ignores it.
+	// Outcomes, in a Produce request, asks for the Outcomes of each batch.
 	Outcomes bool
 	// Isolates, in a Produce request with Outcomes, means that the client fails a rejected conflict
-	// without the rest of its batch; see isolationTag. Release 0.5.0 ignores it.
+	// without the rest of its batch; see isolationTag. A broker may ignore it.
 	Isolates bool
 }
 
@@ -343,8 +332,7 @@ func RequireKeySource(req *kmsg.ProduceRequest, s KeySource) {
 // IsDuplicate reports whether a batch was acknowledged but not stored, because its idempotency keys
 // already were. The request must have passed through RequireKeySource.
 func IsDuplicate(p *kmsg.ProduceResponseTopicPartition) bool {
-	_, found := findTag(&p.UnknownTags, keySourceTag)
-	return found
+	return hasTag(&p.UnknownTags, keySourceTag)
 }
 
 // Original is the record of which another one is a duplicate.
