@@ -104,8 +104,8 @@ type conflictError struct{ error }
 
 func (e conflictError) Unwrap() []error { return []error{ErrConflict, e.error} }
 
-// rejectedConflict is the record for which a broker of release 0.5.0 or older has rejected a batch.
-// Such a broker cannot accept the other records without it.
+// rejectedConflict is the record for which a broker has rejected a whole batch, because it cannot
+// accept the other records without it; see wire.RejectsConflicts.
 type rejectedConflict struct {
 	batch batchKey
 	index int // in the batch

@@ -48,8 +48,9 @@
 // A record with a known IdempotencyKey and another Key or Value is a conflict. By default its send
 // fails with [ErrConflict], and `oncemq key conflicts` shows the payload. No other record fails with
 // it, and the others keep their order. With idempotence, their batch needs one retry for that. A
-// broker of release 0.5.0 or older fails the whole batch instead. With dedup.conflict=dead-letter or
-// drop the send succeeds although the payload is not stored, which only its [Receipt] tells.
+// broker that does not support cluster version 6 fails the whole batch. With
+// dedup.conflict=dead-letter or drop the send succeeds although the payload is not stored, which
+// only its [Receipt] tells.
 //
 // The send fails with [ErrKeyIgnored] if the topic lacks dedup.by=header. While it sends, the
 // producer reads the topic's settings every 5 seconds, and relies on none older than 15 seconds. A

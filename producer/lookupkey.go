@@ -41,8 +41,8 @@ type KeyHolder struct {
 //
 // After an error it is unknown whether the key is stored. The error matches [ErrKeyIgnored] if the
 // topic does not exist or lacks dedup.by=header or key, and [errors.ErrUnsupported] for Apache
-// Kafka and for OnceMQ up to 0.2.0. It can also match [ErrTimeout], [ErrAuthentication],
-// [ErrAuthorization], [ErrClosed] or the error of ctx.
+// Kafka. It can also match [ErrTimeout], [ErrAuthentication], [ErrAuthorization], [ErrClosed] or
+// the error of ctx.
 func (p *Producer) LookupKey(ctx context.Context, topic, key string) (KeyStatus, error) {
 	found, err := p.findKey(ctx, topic, key)
 	if err != nil {

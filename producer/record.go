@@ -72,8 +72,8 @@ type Receipt struct {
 	// dedup.conflict=dead-letter or drop.
 	Conflict bool
 	// ConflictUnknown means that the broker has not said what became of the record, which may
-	// therefore be stored, a duplicate or a conflict. That happens after a retry. With acks=0 and with
-	// OnceMQ up to 0.3.0 it always does, but the field is then set only with an IdempotencyKey.
+	// therefore be stored, a duplicate or a conflict. That happens after a retry. With acks=0 it
+	// always does, but the field is then set only with an IdempotencyKey.
 	// Duplicate is still true if the offset is negative, or was committed before the record was sent.
 	//
 	// A broker also limits how many conflicts it reports to a user who may not read the topic. Beyond

@@ -25,7 +25,7 @@ func KeyHeader(topic, by, header string) (string, error) {
 	case by == "header" && header != "":
 		return header, nil
 	case by == "" || by == "header":
-		return "", fmt.Errorf("%w: the broker does not support them; Apache Kafka and OnceMQ 0.1 would store duplicates", ErrKeyIgnored)
+		return "", fmt.Errorf("%w: the broker does not support them; Apache Kafka would store duplicates", ErrKeyIgnored)
 	case by == "none":
 		return "", fmt.Errorf("%w: the topic has dedup.by=none and would store duplicates; "+
 			"run `oncemq topic alter %s --idempotency-keys`", ErrKeyIgnored, topic)

@@ -77,7 +77,7 @@ func (d *Decompressor) DecompressProduced(h batch.Header, compressed []byte) ([]
 // result is valid until the next call; for an uncompressed batch it is the input itself. The error
 // is ErrTooLarge or wraps the codec's.
 //
-// It accepts formats that CheckFormat rejects, because release 0.1.0 stored such batches.
+// It accepts formats that CheckFormat rejects, because old logs can have such batches.
 func (d *Decompressor) Decompress(h batch.Header, compressed []byte) ([]byte, error) {
 	if h.Codec() == codecNone {
 		return compressed, nil

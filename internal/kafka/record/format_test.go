@@ -51,7 +51,7 @@ func TestOnlyReadableVariantsAreAccepted(t *testing.T) {
 	}
 }
 
-// Release 0.1.0 stored these variants, so the broker must still read them.
+// Old logs can have these variants, so the broker must still read them.
 func TestStoredUnreadableVariantsDecompress(t *testing.T) {
 	d, variants := NewDecompressor(WindowMax), codectest.Variants()
 	for _, name := range []string{

@@ -9,8 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/security"
 )
 
-// OwnerNote returns the note that makes a client the owner of a setting with this value. Release
-// 0.4.0 leaves the note behind when it changes the setting, so the note counts only for that value.
+// OwnerNote returns the note that makes a client the owner of a setting with this value. Stored
+// metadata can have a note that outlived a change of the setting, so it counts only for that value.
 func OwnerNote(value string, who Client) string {
 	address, _ := who.Address.WithZone("").MarshalText() // it never fails
 	return fmt.Sprintf("%s %s %+q", value, address, who.Principal)

@@ -116,7 +116,7 @@ func TestSealedSegmentsKeepNoSpareSpace(t *testing.T) {
 	}
 }
 
-// A roll whose truncations fail leaves the same files as a crash that undoes them, or as 0.4.0.
+// A roll whose truncations fail leaves the same files as a crash that undoes them.
 func TestOpenFreesSpareSpaceOfSealedSegmentsOnce(t *testing.T) {
 	for _, scanned := range []bool{true, false} {
 		disk := newDisk(t)
