@@ -3,6 +3,7 @@ package settings
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -154,4 +155,12 @@ func parseReplicaList(value string) (string, error) {
 // FollowerThrottledReplicas includes a partition's replica on a node.
 func Throttles(replicas string, partition, node int32) bool {
 	return replicas == allReplicas || replicas != "" && strings.Contains(","+replicas+",", fmt.Sprintf(",%d:%d,", partition, node))
+}
+
+// Assignments returns settings as NAME=VALUE, sorted by name.
+func Assignments(values map[string]string) (assignments []string) {
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		assignments = append(assignments, name+"="+values[name])
+	}
+	return assignments
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -138,10 +136,7 @@ func noteExistingOffsets(ctx context.Context, n *cmdutil.Reporter, c *cmdutil.Co
 
 // String formats the changes as text.
 func (o alteredGroup) String() string {
-	var changes []string
-	for _, name := range slices.Sorted(maps.Keys(o.Set)) {
-		changes = append(changes, name+"="+o.Set[name])
-	}
+	changes := settings.Assignments(o.Set)
 	for _, name := range o.Reset {
 		changes = append(changes, name+" reset to the broker's value")
 	}

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -104,7 +102,7 @@ func (o createOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 
 	printWarnings(env, q.Warnings)
 	if len(done.Kept) > 0 {
-		env.Reporter().Printf("warning: the group keeps %s; `oncemq group alter` changes settings", formatSettings(done.Kept))
+		env.Reporter().Printf("warning: the group keeps %s; `oncemq group alter` changes settings", strings.Join(settings.Assignments(done.Kept), ", "))
 	}
 
 	switch {
@@ -128,7 +126,7 @@ func printCreated(w io.Writer, done queue.Created, complete bool) error {
 		lines = append(lines, "created topic "+topic)
 	}
 	if len(done.Set) > 0 {
-		lines = append(lines, "set "+formatSettings(done.Set))
+		lines = append(lines, "set "+strings.Join(settings.Assignments(done.Set), ", "))
 	}
 	if done.NewPositions > 0 {
 		lines = append(lines, "stored start offsets in "+cmdutil.FormatPartitions(done.NewPositions))
@@ -148,12 +146,4 @@ func printCreated(w io.Writer, done queue.Created, complete bool) error {
 		}
 	}
 	return nil
-}
-
-func formatSettings(configs map[string]string) string {
-	var all []string
-	for _, name := range slices.Sorted(maps.Keys(configs)) {
-		all = append(all, name+"="+configs[name])
-	}
-	return strings.Join(all, ", ")
 }

@@ -291,7 +291,7 @@ func (a alteredTopic) String() string {
 	if a.Moves != nil {
 		changes = append(changes, fmt.Sprintf("replication factor %d (%s)", a.Replication, humanize.Count(int64(*a.Moves), "new move")))
 	}
-	changes = append(changes, formatConfigs(a.Set)...)
+	changes = append(changes, settings.Assignments(a.Set)...)
 	for _, name := range a.Reset {
 		changes = append(changes, name+" reset to the broker's value")
 	}

@@ -235,6 +235,6 @@ func (t createdTopic) print(w io.Writer, asJSON, existed bool) error {
 	if t.Partitions == brokerDefault {
 		partitions = "the broker's default number of partitions"
 	}
-	with := append([]string{partitions}, formatConfigs(t.Configs)...)
+	with := append([]string{partitions}, settings.Assignments(t.Configs)...)
 	return escape.Linef(w, text, t.Topic, strings.Join(with, ", "))
 }

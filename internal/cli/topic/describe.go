@@ -293,7 +293,7 @@ func printKeyScope(out io.Writer, t adminclient.Topic) {
 	inEffect := maps.Clone(t.EarlierDefaults)
 	maps.DeleteFunc(inEffect, func(name, _ string) bool { return t.Configs[name] != "" })
 	if len(inEffect) > 0 {
-		_ = escape.Linef(out, "defaults from before cluster version 6: %s", strings.Join(formatConfigs(inEffect), ", "))
+		_ = escape.Linef(out, "defaults from before cluster version 6: %s", strings.Join(settings.Assignments(inEffect), ", "))
 	}
 }
 

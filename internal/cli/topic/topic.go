@@ -7,9 +7,7 @@ package topic
 import (
 	"context"
 	"fmt"
-	"maps"
 	"math"
-	"slices"
 	"strconv"
 	"time"
 
@@ -88,12 +86,4 @@ func warnAboutReplication(n *cmdutil.Reporter, factor int, minimum string) {
 	if factor == 2 {
 		n.Printf("warning: with replication factor 2, a OnceMQ partition is unavailable if either replica is down; 3 tolerates one failure")
 	}
-}
-
-// formatConfigs returns settings as NAME=VALUE, sorted by name.
-func formatConfigs(configs map[string]string) (assignments []string) {
-	for _, name := range slices.Sorted(maps.Keys(configs)) {
-		assignments = append(assignments, name+"="+configs[name])
-	}
-	return assignments
 }
