@@ -10,8 +10,8 @@ MODULES := . test/conformance/go
 # The packages whose goroutines share state. soak-race covers all packages.
 CONCURRENT := ./producer $(addprefix ./internal/,base/loglimit base/memlimit base/workqueue \
 	checklist/collect cluster/... consumergroup/coordinator consumergroup/sharecalls coordination httplimit httpserver/... mirror \
-	replication/partition replication/raftgroup security/audit security/oauth server/... \
-	storage/raftlog tools/localcluster transaction/txncalls transaction/txncoord)
+	replication/catchup replication/partition replication/raftgroup security/audit security/oauth server/... \
+	storage/offlinelog storage/raftlog tools/localcluster transaction/txncalls transaction/txncoord)
 
 # golangci-lint runs all analyzers of go vet, so the tests need not repeat a part of it for each set of flags.
 GO_TEST = go test -vet=off

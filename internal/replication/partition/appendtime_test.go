@@ -162,8 +162,8 @@ func TestRecordedAppendTimeCountsDowntime(t *testing.T) {
 	s.wantLogStartAfter(time.Millisecond, 1)
 }
 
-// A log of release 0.5.0 has only clock entries. Its records neither expire early after the upgrade,
-// nor start again at age 0.
+// A log of cluster version 5 has only clock entries. Its records neither expire early after the
+// upgrade, nor start again at age 0.
 func TestUpgradedLogKeepsItsAges(t *testing.T) {
 	s := openStack(t, memfs.New(), 1)
 	s.host.version5.Store(true)

@@ -148,7 +148,7 @@ func TestConflictsWithRowsOfOtherPartitions(t *testing.T) {
 	}
 }
 
-// A node of release 0.3.0 cannot decode a reply with a secret.
+// Cluster version 3 has no replies with a secret.
 func TestReplyHasTheChecksumSecretOnlyFromVersion4(t *testing.T) {
 	c, l := keysCluster(t, func(s *Settings) { s.Keys.Partitions = 3 })
 	c.setVersion3(true)

@@ -173,7 +173,7 @@ func TestNewRecordWithSeveralKeysIsStoredAfterADroppedOriginal(t *testing.T) {
 	}
 }
 
-// Release 0.4.0 can compare only a digest that covers the payloads, and those stay valid afterward.
+// The digests of cluster version 4 cover the payloads, and stay valid afterward.
 func TestDigestsOfVersion4AreComparedAfterFinalizing(t *testing.T) {
 	_, l := keysCluster(t, nil)
 	l.version4.Store(true)

@@ -86,7 +86,7 @@ func TestRestartOfSingleVoterIsNoLeaderChange(t *testing.T) {
 	wantRejected(t, s.produce(next(7, 0)), dedupe.Stale)
 }
 
-// Nothing that release 0.1.0 rejects is written until the host allows it, and then only with the
+// No entry of the newer rules is written until the host allows it, and then only with the
 // next batch. Batches from before the switch count as stored afterward.
 func TestRulesSwitchWithNextBatch(t *testing.T) {
 	c := newCluster(t, 211, withRules1)

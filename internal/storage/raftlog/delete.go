@@ -123,8 +123,8 @@ func removeFiles(cfg Config) error {
 // higher ID. If the replica's deletion has started, or it was never fully created, SetAside deletes
 // it instead, and sets aside only what the disk keeps it from deleting.
 //
-// It writes an intent that release 0.1.0 cannot read. After an error or a crash, repeat the call or
-// call DeleteGroups.
+// The move runs under an intent. After an error or a crash, repeat the call or call DeleteGroups,
+// because the group does not open again.
 func SetAside(cfg Config, dir string) error {
 	if err := setAside(cfg, dir); err != nil {
 		return fmt.Errorf("set aside group %d: %w", cfg.Identity.Group, vfs.WrapDiskFull(err))
@@ -174,7 +174,7 @@ func moveDirectory(fsys vfs.FS, from, to string) error {
 	switch err := fsys.Rename(from, to); {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
-	case errors.Is(err, fs.ErrExist): // release 0.4.0 moved one file at a time, and was interrupted
+	case errors.Is(err, fs.ErrExist): // an earlier move of single files was interrupted
 		return moveFiles(fsys, from, to)
 	default:
 		return err

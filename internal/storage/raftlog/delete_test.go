@@ -219,7 +219,7 @@ func TestSetAsideEveryCrash(t *testing.T) {
 	}
 }
 
-// Release 0.4.0 moved one file at a time, and may have been interrupted after any of them.
+// A directory may hold a move of single files that was interrupted after any of them.
 func TestSetAsideContinuesAMoveOfSingleFiles(t *testing.T) {
 	disk := diskWithGroups(t, 1)
 	state, _ := openState(t, disk, boot1)

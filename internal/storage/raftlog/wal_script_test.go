@@ -361,7 +361,7 @@ func (n *walNode) checkCrashes() {
 	n.check(n.mem.CrashClone(100, nil), [16]byte{0xff})
 }
 
-// checkNoWAL checks that the disk has neither WAL files nor state records that release 0.1.0 rejects.
+// checkNoWAL checks that the disk has neither WAL files nor WAL, void or doubt records.
 func (n *walNode) checkNoWAL() {
 	n.t.Helper()
 	_, _, err := statefile.Read(n.mem, stateDir, n.boot)
