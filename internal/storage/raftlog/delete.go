@@ -124,7 +124,7 @@ func removeFiles(cfg Config) error {
 // it instead, and sets aside only what the disk keeps it from deleting.
 //
 // The move runs under an intent. After an error or a crash, repeat the call or call DeleteGroups,
-// because the group does not open again.
+// because a group with that intent does not open.
 func SetAside(cfg Config, dir string) error {
 	if err := setAside(cfg, dir); err != nil {
 		return fmt.Errorf("set aside group %d: %w", cfg.Identity.Group, vfs.WrapDiskFull(err))
