@@ -96,6 +96,7 @@ func (m *Metrics) AddNode(n *node.Node) { m.Add(scrape.Func(func(s scrape.Sink) 
 func putNode(s scrape.Sink, n *node.Node) {
 	v := n.Stats()
 	putRepair(s, n.RepairStats())
+	putReplicas(s, n, &v)
 	putKeys(s, v.Keys)
 	putDiskUsage(s, n.DiskUsage())
 
@@ -150,11 +151,15 @@ func putNode(s scrape.Sink, n *node.Node) {
 		s.Put(settingsDiffer, float64(len(p.DifferingSettings)), id)
 	}
 	s.Gauge("kafka_brokers", float64(len(n.Brokers())), "Nodes in the cluster.")
+}
 
+// putReplicas emits the series of the partitions that n leads, and the counts over all its replicas.
+func putReplicas(s scrape.Sink, n *node.Node, v *node.Stats) {
 	var t totals
 	for _, topic := range n.Topics().All() {
 		t.addTopic(n, topic, s)
 	}
+
 	s.Gauge("oncemq_replicas", t.replicas, "Partition replicas on this node.")
 	s.Gauge("oncemq_replicas_offline", t.offline, "Replicas on this node that are offline because of corruption or a lack of space.")
 	s.Gauge("oncemq_replicas_corrupt", float64(v.CorruptReplicas), "Replicas on this node with corrupt or unreadable data, whether they are offline or still follow. The metadata group counts too.")

@@ -2,6 +2,10 @@
 //
 // A metric without labels is declared in the statement that reports its value. A metric with labels
 // is declared once as a Family, because a scrape may have thousands of its series.
+//
+// Invariants:
+//
+//  1. A Func runs only during a scrape, so registering it reads no state.
 package scrape
 
 import "github.com/prometheus/client_golang/prometheus"
