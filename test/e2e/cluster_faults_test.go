@@ -14,6 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -243,7 +244,7 @@ func TestResumedNodeServesNoStaleMetadata(t *testing.T) {
 		}
 		p := newClusterProducer(t, c, created)
 		p.retry(t, len(p.next(1)), frozen) // the topic exists and holds a record
-		err = conn.SendAll(metadataRequest(created.Name), metadataRequest(before.Name), p.Last(len(p.log))[0],
+		err = conn.SendAll(kafkatest.Metadata(12, created.Name), kafkatest.Metadata(12, before.Name), p.Last(len(p.log))[0],
 			rawclient.FetchRequest(rawclient.FetchVersion, created, 0, 0, 0))
 		if err != nil {
 			t.Fatal(err)
@@ -274,15 +275,6 @@ func TestResumedNodeServesNoStaleMetadata(t *testing.T) {
 		awaitFullISR(t, c, created)
 		p.mustHold(t)
 	}
-}
-
-func metadataRequest(topic string) kmsg.Request {
-	req := kmsg.NewPtrMetadataRequest()
-	req.Version, req.AllowAutoTopicCreation = 12, false
-	t := kmsg.NewMetadataRequestTopic()
-	t.Topic = &topic
-	req.Topics = append(req.Topics, t)
-	return req
 }
 
 // After a failover, every node learns the new leader, within a second of the first node.

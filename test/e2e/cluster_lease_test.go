@@ -30,11 +30,12 @@ func topicOn(t *testing.T, c *brokerproc.Cluster, node int, name string) rawclie
 	return rawclient.Topic{Name: name, ID: response.Topics[0].TopicID}
 }
 
-func awaitReadiness(t *testing.T, b *brokerproc.Broker, want int) {
+// awaitStatus waits until an HTTP path returns the wanted status.
+func awaitStatus(t *testing.T, b *brokerproc.Broker, path string, want int) {
 	t.Helper()
 	eventually(t, func() (bool, string) {
-		status, err := b.Probe(t.Context(), "/readyz")
-		return status == want, fmt.Sprintf("/readyz: %d, %v; want %d", status, err, want)
+		status, err := b.Probe(t.Context(), path)
+		return status == want, fmt.Sprintf("%s: %d, %v; want %d", path, status, err, want)
 	})
 }
 
@@ -72,7 +73,7 @@ func TestMetadataAcrossBrokenLinks(t *testing.T) {
 			if code := write(node, topicOn(t, c, node, freshName())); code != 0 {
 				t.Errorf("link %v: write to a new topic on node %d: code %d", link, node+1, code)
 			}
-			awaitReadiness(t, c.Node(node), http.StatusOK)
+			awaitStatus(t, c.Node(node), "/readyz", http.StatusOK)
 		}
 
 		// Until these nodes have reconnected, the next cut would leave one of them without any link.
@@ -91,7 +92,7 @@ func TestMetadataAcrossBrokenLinks(t *testing.T) {
 	if code := write(0, old); code != codeNotLeader {
 		t.Errorf("write on the isolated node: code %d, want %d", code, codeNotLeader)
 	}
-	awaitReadiness(t, c.Node(0), http.StatusServiceUnavailable)
+	awaitStatus(t, c.Node(0), "/readyz", http.StatusServiceUnavailable)
 	c.Links.Heal(0)
-	awaitReadiness(t, c.Node(0), http.StatusOK)
+	awaitStatus(t, c.Node(0), "/readyz", http.StatusOK)
 }

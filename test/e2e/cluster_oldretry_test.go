@@ -3,10 +3,7 @@
 package e2e
 
 import (
-	"bufio"
-	"errors"
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -106,17 +103,13 @@ func TestClientsTakeDuplicateSequenceAsSuccess(t *testing.T) {
 			runKcatAllowingErrors(t, []byte("0\n1\n2\n"), "-P", "-b", address, "-t", topic, "-X", "enable.idempotence=true", "-X", "batch.num.messages=1")
 		},
 		"oncemq produce": func(topic string) {
-			cmd := exec.CommandContext(t.Context(), oncemq(t), "produce", topic, "-b", address, "-v")
-			in, err := cmd.StdinPipe()
-			noError(t, err)
-			out, err := cmd.StdoutPipe()
-			noError(t, errors.Join(err, cmd.Start()))
-			r := &command{t: t, stdin: in, stdout: bufio.NewReader(out)}
+			r := startCommand(t, nil, "produce", topic, "-b", address, "-v")
 			for i, want := range []string{"0", "?", "2"} {
 				r.write(fmt.Sprintln(i))
 				r.mustPrint(topic + "/0 @ " + want)
 			}
-			noError(t, errors.Join(in.Close(), cmd.Wait()))
+			noError(t, r.stdin.Close())
+			r.mustExit(0)
 		},
 	} {
 		conn := dial(t, b)

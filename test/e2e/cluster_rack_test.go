@@ -78,12 +78,12 @@ func TestConsumerReadsFromFollowerInItsRack(t *testing.T) {
 
 	eventually(t, func() (bool, string) {
 		const served = "oncemq_fetched_records_total"
-		before := metric(t, c.Node(nearNode), served)
+		before := brokerMetric(t, c.Node(nearNode), served)
 		got := runKcat(t, nil, "-C", "-e", "-q", "-b", c.Addr(0), "-t", r.topic.Name, "-X", "client.rack=near", "-f", ".")
 		if len(got) != int(r.next()) {
 			t.Fatalf("kcat read %d records, want %d", len(got), r.next())
 		}
-		read := metric(t, c.Node(nearNode), served) - before
+		read := brokerMetric(t, c.Node(nearNode), served) - before
 		return read >= float64(len(got)), fmt.Sprintf("kcat read %v records from the follower", read)
 	})
 }
@@ -94,7 +94,7 @@ func TestConsumerLeavesDrainedAndRemovedFollower(t *testing.T) {
 	c, r := startRackConsumer(t)
 	r.readFrom(nearNode)
 	eventually(t, func() (bool, string) {
-		awake := metric(t, c.Node(nearNode), "oncemq_replicas_awake")
+		awake := brokerMetric(t, c.Node(nearNode), "oncemq_replicas_awake")
 		return awake == 0, fmt.Sprintf("%v replicas are awake", awake)
 	})
 	r.readFrom(nearNode)

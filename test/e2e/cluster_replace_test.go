@@ -49,8 +49,8 @@ func TestReplacedDiskIsNotReadyUntilItVotes(t *testing.T) {
 		}
 		return resp.StatusCode == http.StatusServiceUnavailable && strings.Contains(string(body), "not voting yet in 1 partition"), string(body)
 	})
-	awaitReadiness(t, c.Node(0), http.StatusOK)
+	awaitStatus(t, c.Node(0), "/readyz", http.StatusOK)
 	setRate("104857600")
-	awaitReadiness(t, c.Node(2), http.StatusOK)
+	awaitStatus(t, c.Node(2), "/readyz", http.StatusOK)
 	awaitFullISR(t, c, topic)
 }

@@ -3,12 +3,7 @@
 package e2e
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
 	"testing"
 
@@ -41,7 +36,10 @@ func TestSnapshotInstallRestoresProducerState(t *testing.T) {
 	<-l.client(0, "silent", func(k *loadClient) { silent = k; k.produce(10, 0, 0) })
 	defer silent.disconnect()
 	<-l.client(0, "bulk", func(k *loadClient) { k.produce(5, segmentBytes/2, 0) })
-	holds := func(node int) bool { return inSegments(t, c.Config(node).Data, silent.producer) }
+	holds := func(node int) bool {
+		segment, _, _ := findInLogs(t, c.Config(node).Data, silent.producer)
+		return segment != ""
+	}
 	if !holds(leaderOf(t, c, topic, down)) {
 		t.Fatal("stored records not found in the leader's segments")
 	}
@@ -90,20 +88,4 @@ func (l *load) deleteRecords(down int) {
 		return err == nil, fmt.Sprint(err)
 	})
 	l.deleted = map[int32][]rawclient.Batch{0: log}
-}
-
-// inSegments reports whether any segment in a data directory contains text.
-func inSegments(t *testing.T, data, text string) bool {
-	t.Helper()
-	files, err := filepath.Glob(filepath.Join(data, "groups", "*", "*.log"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return slices.ContainsFunc(files, func(file string) bool {
-		content, err := os.ReadFile(file)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			t.Fatal(err)
-		}
-		return bytes.Contains(content, []byte(text))
-	})
 }

@@ -8,6 +8,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"hash"
 	"io"
@@ -47,9 +48,14 @@ func runCLI(t *testing.T, b *brokerproc.Broker, stdin io.Reader, args ...string)
 
 func runCLITo(t *testing.T, b *brokerproc.Broker, stdin io.Reader, stdout io.Writer, args ...string) result {
 	t.Helper()
+	return runBinary(t, oncemq(t), stdin, stdout, append(args, "-b", b.Addr())...)
+}
+
+func runBinary(t *testing.T, binary string, stdin io.Reader, stdout io.Writer, args ...string) result {
+	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, oncemq(t), append(args, "-b", b.Addr())...)
+	cmd := exec.CommandContext(ctx, binary, args...)
 	var stderr bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, stdout, &stderr
 	err := cmd.Run()
@@ -65,11 +71,17 @@ func runCLITo(t *testing.T, b *brokerproc.Broker, stdin io.Reader, stdout io.Wri
 // mustRun runs a client command that must exit with 0, and returns its stdout.
 func mustRun(t *testing.T, b *brokerproc.Broker, stdin string, args ...string) string {
 	t.Helper()
-	e := runCLI(t, b, strings.NewReader(stdin), args...)
-	if e.code != 0 {
+	return mustRunBinary(t, oncemq(t), stdin, append(args, "-b", b.Addr())...)
+}
+
+// mustRunBinary runs any command that must exit with 0, and returns its stdout.
+func mustRunBinary(t *testing.T, binary, stdin string, args ...string) string {
+	t.Helper()
+	var stdout strings.Builder
+	if e := runBinary(t, binary, strings.NewReader(stdin), &stdout, args...); e.code != 0 {
 		t.Fatalf("oncemq %s: code %d\n%s", strings.Join(args, " "), e.code, e.stderr)
 	}
-	return e.stdout
+	return stdout.String()
 }
 
 func createTopic(t *testing.T, b *brokerproc.Broker, partitions int) string {
@@ -79,40 +91,37 @@ func createTopic(t *testing.T, b *brokerproc.Broker, partitions int) string {
 	return name
 }
 
-// command is a running client command with pipes to its standard streams.
+// command is a running command with pipes to its standard streams.
 type command struct {
 	t              *testing.T
 	cmd            *exec.Cmd
 	stdin          io.WriteCloser
 	stdout, stderr *bufio.Reader
+	stdoutPipe     io.Closer
 }
 
 func startCLI(t *testing.T, b *brokerproc.Broker, args ...string) *command {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 2*waitTimeout)
-	cmd := exec.CommandContext(ctx, oncemq(t), append(args, "-b", b.Addr())...)
-	r := &command{t: t, cmd: cmd}
-	var err error
-	if r.stdin, err = cmd.StdinPipe(); err != nil {
-		t.Fatal(err)
-	}
-	stdout, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	stderr, err := cmd.StderrPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.stdout, r.stderr = bufio.NewReader(stdout), bufio.NewReader(stderr)
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	return startCommand(t, nil, append(args, "-b", b.Addr())...)
+}
+
+// startCommand starts the binary with further environment variables. It ends with the test.
+func startCommand(t *testing.T, env []string, args ...string) *command {
+	t.Helper()
+	binary := oncemq(t) // its build does not count against the timeout
+	ctx, cancel := context.WithTimeout(context.Background(), 4*waitTimeout)
+	cmd := exec.CommandContext(ctx, binary, args...)
+	cmd.Env = append(os.Environ(), env...)
 	t.Cleanup(func() {
 		cancel()
 		_ = cmd.Wait()
 	})
-	return r
+
+	stdin, stdinErr := cmd.StdinPipe()
+	stdout, stdoutErr := cmd.StdoutPipe()
+	stderr, stderrErr := cmd.StderrPipe()
+	noError(t, errors.Join(stdinErr, stdoutErr, stderrErr, cmd.Start()))
+	return &command{t: t, cmd: cmd, stdin: stdin, stdout: bufio.NewReader(stdout), stderr: bufio.NewReader(stderr), stdoutPipe: stdout}
 }
 
 func (r *command) write(text string) {
@@ -134,13 +143,20 @@ func (r *command) mustPrint(want string) {
 // mustLog waits for a line of stderr that contains text.
 func (r *command) mustLog(text string) {
 	r.t.Helper()
+	r.awaitLine(r.stderr, text)
+}
+
+// awaitLine returns the next line of stdout or stderr that contains want.
+func (r *command) awaitLine(from *bufio.Reader, want string) string {
+	r.t.Helper()
 	for {
-		line, err := r.stderr.ReadString('\n')
-		if strings.Contains(line, text) {
-			return
+		line, err := from.ReadString('\n')
+		if strings.Contains(line, want) {
+			return line
 		}
 		if err != nil {
-			r.t.Fatalf("stderr closed without %q", text)
+			rest, _ := io.ReadAll(r.stderr)
+			r.t.Fatalf("no line contains %q: %v\n%s", want, err, rest)
 		}
 	}
 }
@@ -540,6 +556,7 @@ func TestCommandErrors(t *testing.T) {
 		{[]string{"topic", "lost"}, exitUsage, `unknown command "lost": did you mean list?`},
 		{[]string{"compact"}, exitUsage, "unknown command \"compact\" (`oncemq --help` lists them)"},
 		{[]string{"--version"}, 0, "oncemq "},
+		{[]string{"version"}, 0, "oncemq "},
 		{[]string{"serve", "now"}, exitUsage, `unexpected argument "now"`},
 		{[]string{"topic", "create"}, exitUsage, "oncemq topic create NAME"},
 		{[]string{"topic", "create", "x", "-p", "0"}, exitUsage, "--partitions: invalid value 0: must be at least 1"},

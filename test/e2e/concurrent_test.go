@@ -8,7 +8,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -82,32 +81,24 @@ func readProduceResponse(t *testing.T, c *rawclient.Client, req *kmsg.ProduceReq
 // Five produce requests in one write are stored and acknowledged in order, as are their retries.
 func TestPipelinedBatchesAreStoredInOrder(t *testing.T) {
 	t.Parallel()
-	c := dial(t, sharedBroker(t))
-	topic := newTopic(t, c, 1)
-	id := newProducerID(t, c)
-	var log [][]byte
+	p := newProducerOn(t, sharedBroker(t))
+
 	for round := range 20 {
 		var reqs []kmsg.Request
 		var bases []batch.Offset
 		for i := range 5 {
-			records := payloads(fmt.Sprintf("round %d batch %d", round, i), 1+i)
-			raw := rawclient.Idempotent(id, 0, batch.Sequence(len(log)), records...).Bytes()
-			reqs = append(reqs, rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 0, raw))
-			bases = append(bases, batch.Offset(len(log)))
-			log = append(log, records...)
+			sequence := batch.Sequence(p.next())
+			reqs = append(reqs, p.request(p.bytes(0, sequence, 1+i)))
+			bases = append(bases, p.next())
+			p.markStored(0, sequence, 1+i)
 		}
-		if err := c.SendAll(append(reqs, reqs...)...); err != nil {
-			t.Fatal(err)
-		}
-		for i := range 10 {
-			a, err := rawtest.ReceiveProduce(c)
-			if err != nil {
-				t.Fatal(err)
-			}
+
+		noError(t, p.c.SendAll(append(reqs, reqs...)...))
+		for i, a := range p.responses(10) {
 			if a.Code != 0 || a.Base != bases[i%5] {
 				t.Fatalf("round %d response %d: code %d offset %d, want 0 and %d", round, i, a.Code, a.Base, bases[i%5])
 			}
 		}
 	}
-	mustHold(t, c, topic, log)
+	p.mustHold(t, p.c, 0)
 }

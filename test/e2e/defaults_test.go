@@ -100,15 +100,7 @@ func (d *defaultsTrial) command(args ...string) *exec.Cmd {
 // run runs a command that must succeed, and returns the words that it prints.
 func (d *defaultsTrial) run(stdin string, args ...string) string {
 	d.Helper()
-	var stderr strings.Builder
-	cmd := d.command(args...)
-	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), &stderr
-
-	stdout, err := cmd.Output()
-	if err != nil {
-		d.Fatalf("oncemq %v: %v\n%s", args, err, stderr.String())
-	}
-	return strings.Join(strings.Fields(string(stdout)), " ")
+	return strings.Join(strings.Fields(mustRunBinary(d.T, d.binary, stdin, append(args, "-b", d.broker.Addr())...)), " ")
 }
 
 // send returns "acknowledged" or the name of the error.

@@ -3,12 +3,8 @@
 package e2e
 
 import (
-	"bufio"
-	"context"
 	"encoding/json"
-	"io"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"slices"
@@ -17,56 +13,26 @@ import (
 	"testing"
 )
 
-// demoProcess is a running `oncemq demo` with a TMPDIR of its own.
-type demoProcess struct {
-	cmd    *exec.Cmd
-	tmp    string
-	stdout io.ReadCloser
-	stderr strings.Builder
+// startDemo runs `oncemq demo` with a TMPDIR of its own.
+func startDemo(t *testing.T, tmp string, args ...string) *command {
+	t.Helper()
+	return startCommand(t, []string{"TMPDIR=" + tmp}, append([]string{"demo"}, args...)...)
 }
 
-func startDemo(t *testing.T, tmp string, args ...string) *demoProcess {
-	t.Helper()
-	binary := oncemq(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 4*waitTimeout)
-	t.Cleanup(cancel)
-	p := &demoProcess{cmd: exec.CommandContext(ctx, binary, append([]string{"demo"}, args...)...), tmp: tmp}
-	p.cmd.Env, p.cmd.Stderr = append(os.Environ(), "TMPDIR="+tmp), &p.stderr
-	var err error
-	if p.stdout, err = p.cmd.StdoutPipe(); err == nil {
-		err = p.cmd.Start()
+// mustExitClean is mustExit for a command that must leave nothing in its TMPDIR.
+func (r *command) mustExitClean(code int, tmp string) (stdout, stderr string) {
+	r.t.Helper()
+	stdout, stderr = r.mustExit(code)
+	if left, err := os.ReadDir(tmp); err != nil || len(left) > 0 {
+		r.t.Errorf("TMPDIR has %v, %v; want nothing", left, err)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	return p
-}
-
-// finish returns the rest of the output, and checks the exit code and that no file is left.
-func (p *demoProcess) finish(t *testing.T, wantCode int) string {
-	t.Helper()
-	out, _ := io.ReadAll(p.stdout) // fails if the test has closed it
-	_ = p.cmd.Wait()
-	if code := p.cmd.ProcessState.ExitCode(); code != wantCode {
-		t.Fatalf("%v, want exit code %d\n%s%s", p.cmd.ProcessState, wantCode, out, p.stderr.String())
-	}
-	if left, _ := os.ReadDir(p.tmp); len(left) > 0 {
-		t.Errorf("left in TMPDIR: %v", left)
-	}
-	return string(out)
-}
-
-// awaitBrokers waits for the first line, which follows the start of the brokers.
-func (p *demoProcess) awaitBrokers(t *testing.T) {
-	t.Helper()
-	if _, err := bufio.NewReader(p.stdout).ReadString('\n'); err != nil {
-		t.Fatal(err)
-	}
+	return stdout, stderr
 }
 
 func TestDemoPrintsPlainTextIn80Columns(t *testing.T) {
 	t.Parallel()
-	out := startDemo(t, t.TempDir(), "--all").finish(t, 0)
+	tmp := t.TempDir()
+	out, _ := startDemo(t, tmp, "--all").mustExitClean(0, tmp)
 	for line := range strings.Lines(out) {
 		if len(line) > 81 || strings.Contains(line, "\x1b") {
 			t.Errorf("line is too long or has an escape sequence: %q", line)
@@ -89,7 +55,9 @@ func TestDemoJSONEndsWithTheCopies(t *testing.T) {
 		WithKeys    int `json:"copies_with_keys"`
 	}
 	var scenes []string
-	for line := range strings.Lines(startDemo(t, t.TempDir(), "--json", "--overflow-window", "--kill-leader").finish(t, 0)) {
+	tmp := t.TempDir()
+	out, _ := startDemo(t, tmp, "--json", "--overflow-window", "--kill-leader").mustExitClean(0, tmp)
+	for line := range strings.Lines(out) {
 		event.Type = ""
 		if err := json.Unmarshal([]byte(line), &event); err != nil || event.Type == "" {
 			t.Fatalf("line without a type: %s (%v)", line, err)
@@ -115,12 +83,13 @@ func TestDemoCleansUpAfterRepeatedSignals(t *testing.T) {
 	for _, sig := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP} {
 		t.Run(sig.String(), func(t *testing.T) {
 			t.Parallel()
-			p := startDemo(t, t.TempDir(), "--all")
-			p.awaitBrokers(t)
+			tmp := t.TempDir()
+			p := startDemo(t, tmp, "--all")
+			p.awaitLine(p.stdout, "\n") // the first line follows the start of the brokers
 			for range 2 {
 				_ = p.cmd.Process.Signal(sig) // the second may find the process gone
 			}
-			if out := p.finish(t, 130); strings.Contains(out, "One invoice") {
+			if out, _ := p.mustExitClean(130, tmp); strings.Contains(out, "One invoice") {
 				t.Errorf("the demo ran to its end:\n%s", out)
 			}
 		})
@@ -129,21 +98,23 @@ func TestDemoCleansUpAfterRepeatedSignals(t *testing.T) {
 
 func TestDemoEndsQuietlyWhenItsReaderExits(t *testing.T) {
 	t.Parallel()
-	p := startDemo(t, t.TempDir(), "--all")
-	p.awaitBrokers(t)
-	if err := p.stdout.Close(); err != nil {
+	tmp := t.TempDir()
+	p := startDemo(t, tmp, "--all")
+	p.awaitLine(p.stdout, "\n") // the first line follows the start of the brokers
+	if err := p.stdoutPipe.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if p.finish(t, 0); p.stderr.Len() > 0 {
-		t.Errorf("stderr = %q, want nothing", p.stderr.String())
+	if _, stderr := p.mustExitClean(0, tmp); stderr != "" {
+		t.Errorf("stderr = %q, want nothing", stderr)
 	}
 }
 
 func TestDemoNamesAnUnusableTMPDIR(t *testing.T) {
 	t.Parallel()
-	p := startDemo(t, filepath.Join(t.TempDir(), "missing"))
-	out, message := p.finish(t, 1), p.stderr.String()
-	if out != "" || !strings.Contains(message, "create temporary directory") || !strings.Contains(message, p.tmp) {
-		t.Errorf("stdout = %q, stderr = %q, want only an error that names %s", out, message, p.tmp)
+	parent := t.TempDir()
+	tmp := filepath.Join(parent, "missing")
+	out, message := startDemo(t, tmp).mustExitClean(1, parent)
+	if out != "" || !strings.Contains(message, "create temporary directory") || !strings.Contains(message, tmp) {
+		t.Errorf("stdout = %q, stderr = %q, want only an error that names %s", out, message, tmp)
 	}
 }

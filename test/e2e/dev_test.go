@@ -3,14 +3,9 @@
 package e2e
 
 import (
-	"bufio"
-	"context"
-	"errors"
-	"io"
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"os/signal"
 	"strings"
 	"syscall"
@@ -24,8 +19,7 @@ import (
 // devProcess is a running `oncemq dev`.
 type devProcess struct {
 	*command
-	output    io.Closer // the read end of stdout
-	temp      string    // its TMPDIR
+	temp      string // its TMPDIR
 	addresses []string
 	console   string // URL of node 1
 }
@@ -33,24 +27,8 @@ type devProcess struct {
 // startDev runs `oncemq dev` with args and reads its banner.
 func startDev(t *testing.T, args ...string) *devProcess {
 	t.Helper()
-	binary, temp := oncemq(t), t.TempDir()
-	ctx, cancel := context.WithTimeout(context.Background(), 2*waitTimeout)
-	cmd := exec.CommandContext(ctx, binary, append([]string{"dev"}, args...)...)
-	cmd.Env = append(os.Environ(), "TMPDIR="+temp)
-	stdin, stdinErr := cmd.StdinPipe()
-	stdout, stdoutErr := cmd.StdoutPipe()
-	stderr, stderrErr := cmd.StderrPipe()
-	t.Cleanup(func() {
-		cancel()
-		_ = cmd.Wait()
-	})
-	if err := errors.Join(stdinErr, stdoutErr, stderrErr, cmd.Start()); err != nil {
-		t.Fatal(err)
-	}
-	d := &devProcess{
-		command: &command{t: t, cmd: cmd, stdin: stdin, stdout: bufio.NewReader(stdout), stderr: bufio.NewReader(stderr)},
-		output:  stdout, temp: temp,
-	}
+	temp := t.TempDir()
+	d := &devProcess{command: startCommand(t, []string{"TMPDIR=" + temp}, append([]string{"dev"}, args...)...), temp: temp}
 	_, list, _ := strings.Cut(d.awaitLine(d.stdout, "OnceMQ is ready"), "bootstrap.servers=")
 	d.addresses = strings.Split(strings.TrimSpace(list), ",")
 	d.console = strings.Fields(d.awaitLine(d.stdout, "Console: "))[1]
@@ -60,21 +38,6 @@ func startDev(t *testing.T, args ...string) *devProcess {
 	return d
 }
 
-// awaitLine returns the next line that contains want.
-func (d *devProcess) awaitLine(from *bufio.Reader, want string) string {
-	d.t.Helper()
-	for {
-		line, err := from.ReadString('\n')
-		if strings.Contains(line, want) {
-			return line
-		}
-		if err != nil {
-			rest, _ := io.ReadAll(d.stderr)
-			d.t.Fatalf("no line contains %q: %v\n%s", want, err, rest)
-		}
-	}
-}
-
 // enter types a console command and waits for its reply.
 func (d *devProcess) enter(line, reply string) {
 	d.t.Helper()
@@ -82,32 +45,10 @@ func (d *devProcess) enter(line, reply string) {
 	d.awaitLine(d.stdout, reply)
 }
 
-// mustExitClean waits for the exit, and checks its code and that the data is removed.
-func (d *devProcess) mustExitClean(want int) {
-	d.t.Helper()
-	stderr, _ := io.ReadAll(d.stderr)
-	_ = d.cmd.Wait()
-	if code := d.cmd.ProcessState.ExitCode(); code != want {
-		d.t.Errorf("%v, want exit code %d\n%s", d.cmd.ProcessState, want, stderr)
-	}
-	if left, err := os.ReadDir(d.temp); err != nil || len(left) > 0 {
-		d.t.Errorf("temporary directory has %v, %v; want nothing", left, err)
-	}
-}
-
 // client runs a client command against the cluster and returns its stdout.
 func (d *devProcess) client(stdin string, args ...string) string {
 	d.t.Helper()
-	ctx, cancel := context.WithTimeout(d.t.Context(), 2*waitTimeout)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, oncemq(d.t), append(args, "-b", strings.Join(d.addresses, ","))...)
-	var stderr strings.Builder
-	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		d.t.Fatalf("oncemq %s: %v\n%s", strings.Join(args, " "), err, &stderr)
-	}
-	return string(out)
+	return mustRunBinary(d.t, oncemq(d.t), stdin, append(args, "-b", strings.Join(d.addresses, ","))...)
 }
 
 func TestDevAppliesFaultsFromStdin(t *testing.T) {
@@ -176,7 +117,7 @@ func TestDevRemovesItsDataOnSignal(t *testing.T) {
 		if err := d.cmd.Process.Signal(sig); err != nil {
 			t.Fatal(err)
 		}
-		d.mustExitClean(0)
+		d.mustExitClean(0, d.temp)
 	}
 }
 
@@ -194,9 +135,9 @@ func TestDevRemovesItsDataDespiteRepeatedInterrupts(t *testing.T) {
 // exec, and the only write would then succeed.
 func TestDevRemovesItsDataIfStdoutIsClosed(t *testing.T) {
 	d := startDev(t, "--port", "0")
-	_ = d.output.Close()
+	_ = d.stdoutPipe.Close()
 	d.write("help\n")
-	d.mustExitClean(1)
+	d.mustExitClean(1, d.temp)
 }
 
 func TestDevRejectsInvalidFlags(t *testing.T) {

@@ -115,37 +115,33 @@ var badBatches = []badBatch{
 	{"codec set on uncompressed records", put16(rawclient.FieldAttributes, 1), codeInvalidRecord},
 	{"invalid record, compressed", edits(put8(rawclient.BatchHeaderSize+3, 2), codectest.Codecs[1].Compress), codeInvalidRecord},
 	{"missing record, compressed", edits(put32(rawclient.FieldCount, 4), put32(rawclient.FieldLastOffsetDelta, 3), codectest.Codecs[5].Compress), codeInvalidRecord},
+	{"too large", func(b []byte) []byte {
+		h, _ := batch.ParseHeader(b)
+		id := h.Identity()
+		return rawclient.Idempotent(id.ID, id.Epoch, id.First, make([]byte, maxMessageBytes), nil, nil).Bytes()
+	}, codeTooLarge},
 	{"decompression bomb", func([]byte) []byte { return bomb() }, codeInvalidRecord},
 }
 
-// Each invalid batch gets its error code and consumes no sequence or offset: the intact batch is
-// then stored at the next offset. It is also rejected when it comes from an unknown producer.
+// Each invalid batch gets its error code and consumes no sequence or offset: the batch after it has
+// a gap, and the intact batch is stored at the next offset. It is also rejected when it comes from
+// an unknown producer.
 func TestInvalidBatchesAreRejectedWithoutEffect(t *testing.T) {
 	t.Parallel()
-	c := dial(t, sharedBroker(t))
-	topic := newTopic(t, c, 1)
-	id := newProducerID(t, c)
-	var log [][]byte
-	reject := func(raw []byte, code int16) {
-		t.Helper()
-		if a := produce(t, c, topic, raw); a.Code != code || a.Base != noOffset {
-			t.Errorf("produce = code %d offset %d (%s), want code %d offset -1", a.Code, a.Base, a.Text, code)
-		} else if a.Text == "" {
-			t.Errorf("rejection has no error message")
-		}
-	}
+	p := newProducerOn(t, sharedBroker(t))
+
 	for i, bad := range badBatches {
-		t.Run(bad.name, func(t *testing.T) {
-			records := payloads(bad.name, 3)
-			fresh := rawclient.Idempotent(newProducerID(t, c), 0, 0, records...).Bytes()
-			reject(bad.edit(slices.Clone(fresh)), bad.code)
-			raw := rawclient.Idempotent(id, 0, batch.Sequence(3*i), records...).Bytes()
-			reject(bad.edit(slices.Clone(raw)), bad.code)
-			mustStore(t, c, topic, raw, batch.Offset(len(log)))
-			log = append(log, records...)
-		})
+		sequence := batch.Sequence(3 * i)
+		for _, intact := range [][]byte{p.sibling().bytes(0, 0, 3), p.bytes(0, sequence, 3)} {
+			if a := p.expect(bad.name, bad.edit(intact), bad.code, noOffset); a.Text == "" {
+				t.Errorf("%s: rejection has no error message", bad.name)
+			}
+		}
+
+		p.rejected(0, sequence+3, 1, codeOutOfOrder)
+		p.store(0, sequence, 3)
 	}
-	mustHold(t, c, topic, log)
+	p.mustHold(t, p.c, 0)
 }
 
 func TestInvalidProduceRequestsAreRejected(t *testing.T) {

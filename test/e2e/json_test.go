@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -59,9 +58,7 @@ func printMirrorCommands(t *testing.T, b *brokerproc.Broker, printed map[string]
 	source := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	topic := createTopic(t, source, 1)
 	selection := []string{"--from", source.Addr(), "--json"}
-	findings, err := exec.CommandContext(t.Context(), oncemq(t), append([]string{"mirror", "check"}, selection...)...).Output()
-	noError(t, err)
-	printed["mirror check"] = string(findings)
+	printed["mirror check"] = mustRunBinary(t, oncemq(t), "", append([]string{"mirror", "check"}, selection...)...)
 
 	copier := startCLI(t, b, append([]string{"mirror", "run"}, selection...)...)
 	for !strings.Contains(printed["mirror run"], `"checkpoint":"`) {
@@ -237,11 +234,7 @@ func loseLastRecord(t *testing.T, data string) string {
 		}
 	}
 
-	out, err := exec.CommandContext(t.Context(), oncemq(t), "accept-loss", data, "b/0", "--confirm", "lose b/0 from 0", "--json").Output()
-	if err != nil {
-		t.Fatalf("accept-loss: %v", err)
-	}
-	return string(out)
+	return mustRunBinary(t, oncemq(t), "", "accept-loss", data, "b/0", "--confirm", "lose b/0 from 0", "--json")
 }
 
 // fields collects the values in v by field. Nested fields are "parent.child" or "parent[].child".

@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -443,7 +442,7 @@ func TestCorruptKeyFileStopsWritesUntilItIsRepaired(t *testing.T) {
 	}
 	eventually(t, func() (bool, string) { return brokerMetric(t, b, "oncemq_dedup_disk_bytes") > 0, "no key file" })
 	terminate(t, b)
-	corruptKeyFiles(t, b)
+	corruptKeyRuns(t, b.Config().Data)
 
 	b = ownBroker(t, b.Config())
 	c = dial(t, b)
@@ -453,21 +452,6 @@ func TestCorruptKeyFileStopsWritesUntilItIsRepaired(t *testing.T) {
 	eventually(t, func() (bool, string) { return produce(t, c, topic, keyed(numberedKeys(0, 1001))).Code == 0, b.Output() })
 	if stored := strings.Count(mustRun(t, b, "", "consume", topic.Name, "-e", "-f", `%o\n`), "\n"); stored != 1001 {
 		t.Errorf("%d records after the repair, want 1001", stored)
-	}
-}
-
-// corruptKeyFiles flips a bit in the middle of each key run of a stopped broker.
-func corruptKeyFiles(t *testing.T, b *brokerproc.Broker) {
-	t.Helper()
-	runs, err := filepath.Glob(filepath.Join(b.Config().Data, "groups", "*", "*.keys"))
-	if err != nil || len(runs) == 0 {
-		t.Fatalf("key runs: %v, %v", runs, err)
-	}
-	for _, run := range runs {
-		content, err := os.ReadFile(run)
-		noError(t, err)
-		content[len(content)/2] ^= 1
-		noError(t, os.WriteFile(run, content, 0o600))
 	}
 }
 

@@ -314,3 +314,9 @@ func codeOf(err error) int16 {
 	}
 	return 0
 }
+
+func noError(t testing.TB, err error) {
+	if t.Helper(); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -4,7 +4,6 @@ package e2e
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -68,11 +67,7 @@ func TestOutboxResendIncludesRowsOfPromotion(t *testing.T) {
 	s.awaitRows("copied=sent")
 
 	copier := startCLI(t, standby, "mirror", "run", "--from", source.Addr(), "--json")
-	for line := ""; !strings.Contains(line, `"checkpoint":"`); {
-		var err error
-		line, err = copier.stdout.ReadString('\n')
-		noError(t, err)
-	}
+	copier.awaitLine(copier.stdout, `"checkpoint":"`)
 	copier.interrupt()
 	copier.mustExit(0)
 

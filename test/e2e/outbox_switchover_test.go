@@ -21,11 +21,7 @@ func TestOutboxKeepsRowsThatTheOldClusterRejects(t *testing.T) {
 	s.awaitRows("before=sent")
 
 	copier := startCLI(t, standby, "mirror", "run", "--from", source.Addr(), "--json")
-	for line := ""; !strings.Contains(line, `"checkpoint":"`); {
-		var err error
-		line, err = copier.stdout.ReadString('\n')
-		noError(t, err)
-	}
+	copier.awaitLine(copier.stdout, `"checkpoint":"`)
 	mustRun(t, standby, "", "mirror", "promote", "--from", source.Addr())
 	copier.interrupt()
 	copier.mustExit(0)

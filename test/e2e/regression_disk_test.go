@@ -19,8 +19,8 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
-// The same regression with a short write: a file size limit makes the kernel write only part of a
-// batch. The broker exits without acknowledging that batch.
+// The regression of TestRetryAfterKillIsStoredOnce with a short write: a file size limit makes the
+// kernel write only part of a batch. The broker exits without acknowledging that batch.
 func TestShortWriteIsNotAcknowledged(t *testing.T) {
 	t.Parallel()
 	for i, size := range []int{100, 1000, 3333, 20_000} {
@@ -59,26 +59,6 @@ func TestShortWriteIsNotAcknowledged(t *testing.T) {
 			}
 		}
 	}
-}
-
-// The same regression with validation errors: a rejected batch leaves its sequence available.
-func TestRejectedBatchUsesNoSequence(t *testing.T) {
-	t.Parallel()
-	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: []string{"message.max.bytes=10000"}})
-	p := newProducerOn(t, b)
-	sequence := batch.Sequence(0)
-	for _, bad := range append(badBatches, badBatch{"too large", func(b []byte) []byte {
-		return rawclient.Idempotent(p.id, 0, sequence, bytes.Repeat([]byte("x"), 20_000), nil, nil).Bytes()
-	}, codeTooLarge}) {
-		raw := bad.edit(p.bytes(0, sequence, 3))
-		if a := produce(t, p.c, p.topic, raw); a.Code != bad.code || a.Base != noOffset {
-			t.Errorf("%s: got code %d offset %d (%s), want code %d", bad.name, a.Code, a.Base, a.Text, bad.code)
-		}
-		p.rejected(0, sequence+3, 1, codeOutOfOrder)
-		p.store(0, sequence, 3)
-		sequence += 3
-	}
-	p.mustHold(t, p.c, 0)
 }
 
 // Regression test for derived files that a crash corrupted, preventing startup or needing manual

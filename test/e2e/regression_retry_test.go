@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -25,7 +24,7 @@ import (
 // Regression test for a broker that tracked only the last sequence and rejected older retries with
 // OUT_OF_ORDER_SEQUENCE_NUMBER, making clients renumber and duplicate them (redpanda-data/redpanda
 // issue 3039). Each of the last five batches gets its original offset, in any order, on any
-// connection, after a lost response and after a kill. Older batches are rejected.
+// connection and after a lost response. TestRetryAfterKillIsStoredOnce adds kills.
 func TestLastFiveBatchesAreDeduplicated(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
@@ -60,27 +59,7 @@ func TestLastFiveBatchesAreDeduplicated(t *testing.T) {
 		p.retry(0, 15, 3, 15)
 	}
 	p.mustHold(t, p.c, 0)
-
-	// Kill the broker right after the request, or once the batch is stored but the response is
-	// unread.
-	for sequence := batch.Sequence(18); sequence < 36; sequence += 3 {
-		base := p.next()
-		if err := p.c.Send(p.request(p.bytes(0, sequence, 3))); err != nil {
-			t.Fatal(err)
-		}
-		if sequence%2 == 0 {
-			awaitHighWatermark(t, dial(t, b), p.topic, base, base+3)
-		}
-		b = restart(t, b, syscall.SIGKILL)
-		p.c = dial(t, b)
-		p.markStored(0, sequence, 3)
-		for back := range batch.Sequence(5) { // newest first, since it may not be stored yet
-			p.retry(0, sequence-3*back, 3, base-3*batch.Offset(back))
-		}
-		p.rejected(0, sequence-15, 3, codeOutOfOrder)
-		p.mustHold(t, p.c, 0)
-	}
-	p.store(0, 36, 1)
+	p.store(0, 18, 1)
 }
 
 // permutations yields every permutation of 0 to n-1.

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"fmt"
 	"syscall"
 	"testing"
@@ -67,6 +68,8 @@ type producer struct {
 	c  *rawclient.Client
 	id batch.ProducerID
 	*expectedLog
+
+	produceVersion int16 // 0 for rawclient.ProduceVersion
 }
 
 // newProducerOn returns a new producer on partition 0 of a new topic.
@@ -79,7 +82,7 @@ func newProducerOn(t *testing.T, b *brokerproc.Broker) *producer {
 // sibling returns a producer with a new ID on the same partition.
 func (p *producer) sibling() *producer {
 	p.t.Helper()
-	return &producer{t: p.t, c: p.c, id: newProducerID(p.t, p.c), expectedLog: p.expectedLog}
+	return &producer{t: p.t, c: p.c, id: newProducerID(p.t, p.c), expectedLog: p.expectedLog, produceVersion: p.produceVersion}
 }
 
 func (p *producer) payloads(epoch batch.Epoch, sequence batch.Sequence, n int) [][]byte {
@@ -91,30 +94,39 @@ func (p *producer) bytes(epoch batch.Epoch, sequence batch.Sequence, n int) []by
 }
 
 func (p *producer) request(raw []byte) *kmsg.ProduceRequest {
-	return rawclient.ProduceRequest(rawclient.ProduceVersion, p.topic, p.partition, raw)
+	return rawclient.ProduceRequest(cmp.Or(p.produceVersion, rawclient.ProduceVersion), p.topic, p.partition, raw)
 }
 
 func (p *producer) send(epoch batch.Epoch, sequence batch.Sequence, n int) rawclient.ProduceResult {
 	p.t.Helper()
-	a, err := p.c.Produce(rawclient.ProduceVersion, p.topic, p.partition, p.bytes(epoch, sequence, n))
-	if err != nil {
-		p.t.Fatal(err)
+	return p.sendRaw(p.bytes(epoch, sequence, n))
+}
+
+func (p *producer) sendRaw(raw []byte) rawclient.ProduceResult {
+	p.t.Helper()
+	noError(p.t, p.c.Send(p.request(raw)))
+	return p.responses(1)[0]
+}
+
+// expect sends a batch and checks the response. Only a topic with LogAppendTime reports an append
+// time, so its stored batches need send.
+func (p *producer) expect(what string, raw []byte, code int16, base batch.Offset) rawclient.ProduceResult {
+	p.t.Helper()
+	a := p.sendRaw(raw)
+	if a.Code != code || a.Base != base || a.AppendTime != -1 {
+		p.t.Fatalf("%s: got %+v, want code %d, offset %d and no append time", what, a, code, base)
 	}
 	return a
 }
 
-func (p *producer) expect(what string, epoch batch.Epoch, sequence batch.Sequence, n int, code int16, base batch.Offset) {
-	p.t.Helper()
-	if a := p.send(epoch, sequence, n); a.Code != code || a.Base != base {
-		p.t.Fatalf("epoch %d sequence %d, %d records, %s: got code %d offset %d (%s), want code %d offset %d",
-			epoch, sequence, n, what, a.Code, a.Base, a.Text, code, base)
-	}
+func describeBatch(kind string, epoch batch.Epoch, sequence batch.Sequence, n int) string {
+	return fmt.Sprintf("%s batch of %d records with epoch %d and sequence %d", kind, n, epoch, sequence)
 }
 
 // store sends a batch that must be appended.
 func (p *producer) store(epoch batch.Epoch, sequence batch.Sequence, n int) {
 	p.t.Helper()
-	p.expect("new batch", epoch, sequence, n, 0, p.next())
+	p.expect(describeBatch("new", epoch, sequence, n), p.bytes(epoch, sequence, n), 0, p.next())
 	p.markStored(epoch, sequence, n)
 }
 
@@ -126,13 +138,13 @@ func (p *producer) markStored(epoch batch.Epoch, sequence batch.Sequence, n int)
 // retry resends a batch that must be deduplicated to offset base.
 func (p *producer) retry(epoch batch.Epoch, sequence batch.Sequence, n int, base batch.Offset) {
 	p.t.Helper()
-	p.expect("retry", epoch, sequence, n, 0, base)
+	p.expect(describeBatch("retried", epoch, sequence, n), p.bytes(epoch, sequence, n), 0, base)
 }
 
 // rejected sends a batch that must fail with code.
 func (p *producer) rejected(epoch batch.Epoch, sequence batch.Sequence, n int, code int16) {
 	p.t.Helper()
-	p.expect("invalid", epoch, sequence, n, code, noOffset)
+	p.expect(describeBatch("invalid", epoch, sequence, n), p.bytes(epoch, sequence, n), code, noOffset)
 }
 
 // responses receives n produce responses.

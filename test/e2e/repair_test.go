@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -35,16 +34,9 @@ func produceMarked(t *testing.T, b *brokerproc.Broker, topic string, n int) {
 // awaitMarked waits until a data directory has record i, and returns its segment and position.
 func awaitMarked(t *testing.T, data string, i int) (name string, content []byte, at int) {
 	t.Helper()
-	at = -1
 	eventually(t, func() (bool, string) {
-		logs, _ := filepath.Glob(filepath.Join(data, "groups", "*", "*.log"))
-		for _, name = range logs {
-			content, _ = os.ReadFile(name)
-			if at = bytes.Index(content, markedValue(i)); at >= 0 {
-				break
-			}
-		}
-		return at >= 0, fmt.Sprintf("%s has no record %d", data, i)
+		name, content, at = findInLogs(t, data, string(markedValue(i)))
+		return name != "", fmt.Sprintf("%s has no record %d", data, i)
 	})
 	return name, content, at
 }

@@ -3,7 +3,6 @@ package e2e
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"syscall"
@@ -17,82 +16,68 @@ import (
 )
 
 // After a clean stop or a kill, all data keeps its offsets, each producer's last five batches are
-// deduplicated, older ones are rejected, the next one is stored, and no producer ID is reused.
+// deduplicated, older ones are rejected, the next one is stored, and no producer ID is reused. The
+// broker binds its address again, although connections were open when it stopped.
 func TestRestartKeepsDataAndProducerState(t *testing.T) {
 	t.Parallel()
-	stops := []struct {
-		name   string
-		signal syscall.Signal
-		code   int
-	}{
-		{"SIGTERM", syscall.SIGTERM, 0},
-		{"SIGKILL", syscall.SIGKILL, -1},
-		{"SIGTERM again", syscall.SIGTERM, 0},
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
+	first := newProducerOn(t, b)
+	producers := []*producer{first, first.sibling()}
+	given := []batch.ProducerID{producers[0].id, producers[1].id}
+
+	// The producers send the same sequences in turn.
+	type storedBatch struct {
+		sequence batch.Sequence
+		records  int
+		bases    []batch.Offset // by producer
 	}
-	data := t.TempDir() + "/data"
-	b := ownBroker(t, brokerproc.Config{Data: data})
-	topic := newTopic(t, dial(t, b), 1)
-	ids := []batch.ProducerID{newProducerID(t, dial(t, b)), newProducerID(t, dial(t, b))}
-	given := slices.Clone(ids)
-	var log [][]byte
-	type stored struct {
-		raw  []byte
-		base batch.Offset
+	var stored []storedBatch
+	var next batch.Sequence
+	produceSome := func() {
+		for i := range 7 {
+			s := storedBatch{sequence: next, records: 1 + i%3}
+			for _, p := range producers {
+				s.bases = append(s.bases, p.next())
+				p.store(0, s.sequence, s.records)
+			}
+			stored = append(stored, s)
+			next += batch.Sequence(s.records)
+		}
+		first.mustHold(t, first.c, 0)
 	}
-	var batches [2][]stored // all batches of each producer
-	var next [2]batch.Sequence
-	produceSome := func(c *rawclient.Client, round, n int) {
-		t.Helper()
-		for i := range n {
-			p := i % 2
-			records := payloads(fmt.Sprintf("round %d batch %d", round, i), 1+i%3)
-			raw := rawclient.Idempotent(ids[p], 0, next[p], records...).Bytes()
-			base := batch.Offset(len(log))
-			mustStore(t, c, topic, raw, base)
-			batches[p] = append(batches[p], stored{raw, base})
-			next[p] += batch.Sequence(len(records))
-			log = append(log, records...)
+
+	produceSome()
+	for _, stop := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL, syscall.SIGTERM} {
+		before := readRaw(t, first.c, first.topic)
+		noError(t, b.Signal(stop))
+		want := map[syscall.Signal]int{syscall.SIGTERM: 0, syscall.SIGKILL: -1}[stop]
+		if code, err := waitExit(t, b); err != nil || code != want {
+			t.Fatalf("%v: exit code = %d, %v, want %d:\n%s", stop, code, err, want, b.Output())
 		}
-	}
-	produceSome(dial(t, b), 0, 14)
-	for round, stop := range stops {
-		before := readRaw(t, dial(t, b), topic)
-		if err := b.Signal(stop.signal); err != nil {
-			t.Fatal(err)
+		noError(t, first.c.AwaitClose())
+
+		b = ownBroker(t, b.Config())
+		if !bytes.Equal(readRaw(t, dial(t, b), first.topic), before) {
+			t.Errorf("%v: log bytes changed", stop)
 		}
-		if code, err := waitExit(t, b); err != nil || code != stop.code {
-			t.Fatalf("%s: exit code = %d, %v, want %d:\n%s", stop.name, code, err, stop.code, b.Output())
-		}
-		b = ownBroker(t, brokerproc.Config{Data: data})
-		c := dial(t, b)
-		if !bytes.Equal(readRaw(t, c, topic), before) {
-			t.Errorf("log bytes changed after %s", stop.name)
-		}
-		for p := range batches {
-			all := batches[p]
-			for range 2 {
-				for _, s := range all[len(all)-5:] {
-					mustStore(t, c, topic, s.raw, s.base)
-				}
+		for i, p := range producers {
+			p.c = dial(t, b)
+			for _, s := range slices.Repeat(stored[len(stored)-5:], 2) {
+				p.retry(0, s.sequence, s.records, s.bases[i])
 			}
-			if a := produce(t, c, topic, all[len(all)-6].raw); a.Code != codeOutOfOrder {
-				t.Errorf("after %s: batch outside the window got code %d, want %d", stop.name, a.Code, codeOutOfOrder)
-			}
-			gap := rawclient.Idempotent(ids[p], 0, next[p]+1, []byte("gap")).Bytes()
-			if a := produce(t, c, topic, gap); a.Code != codeOutOfOrder {
-				t.Errorf("after %s: batch with a sequence gap got code %d, want %d", stop.name, a.Code, codeOutOfOrder)
-			}
+			old := stored[len(stored)-6]
+			p.rejected(0, old.sequence, old.records, codeOutOfOrder)
+			p.rejected(0, next+1, 1, codeOutOfOrder)
 		}
+
 		for range 3 {
-			id := newProducerID(t, c)
+			id := newProducerID(t, first.c)
 			if slices.Contains(given, id) {
-				t.Errorf("after %s: producer ID %d was reused", stop.name, id)
+				t.Errorf("%v: producer ID %d was reused", stop, id)
 			}
 			given = append(given, id)
 		}
-		mustHold(t, c, topic, log)
-		produceSome(c, round+1, 14)
-		mustHold(t, c, topic, log)
+		produceSome()
 	}
 }
 
@@ -115,20 +100,6 @@ func readRaw(t *testing.T, c *rawclient.Client, topic rawclient.Topic) []byte {
 		all = append(all, b.Raw...)
 	}
 	return all
-}
-
-// A broker can rebind its address even though connections were open when it stopped.
-func TestRestartAtTheSameAddress(t *testing.T) {
-	t.Parallel()
-	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
-	topic := newTopic(t, dial(t, b), 1)
-	mustStore(t, dial(t, b), topic, rawclient.Plain([]byte("x")).Bytes(), 0)
-	open := dial(t, b)
-	terminate(t, b)
-	if err := open.AwaitClose(); err != nil {
-		t.Error(err)
-	}
-	mustHold(t, dial(t, ownBroker(t, b.Config())), topic, [][]byte{[]byte("x")})
 }
 
 // writer is a producer that records its batches in a history.
@@ -226,23 +197,26 @@ func TestRetryAfterKillIsStoredOnce(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	p := newProducerOn(t, b)
 	sequence := batch.Sequence(0)
+	for ; sequence < 15; sequence += 3 { // fills the window
+		p.store(0, sequence, 3)
+	}
 	for _, moment := range []struct {
 		name string
 		wait func(frame []byte)
 	}{
-		{"request half sent", func(frame []byte) { mustSend(t, p.c, frame[:len(frame)/2]) }},
-		{"request sent", func(frame []byte) { mustSend(t, p.c, frame) }},
-		{"request sent, second time", func(frame []byte) { mustSend(t, p.c, frame) }},
+		{"request half sent", func(frame []byte) { noError(t, p.c.SendRaw(frame[:len(frame)/2])) }},
+		{"request sent", func(frame []byte) { noError(t, p.c.SendRaw(frame)) }},
+		{"request sent, second time", func(frame []byte) { noError(t, p.c.SendRaw(frame)) }},
 		{"request sent, another request completed", func(frame []byte) {
-			mustSend(t, p.c, frame)
+			noError(t, p.c.SendRaw(frame))
 			newProducerID(t, dial(t, b))
 		}},
 		{"batch stored", func(frame []byte) {
-			mustSend(t, p.c, frame)
+			noError(t, p.c.SendRaw(frame))
 			awaitHighWatermark(t, dial(t, b), p.topic, p.next(), p.next()+3)
 		}},
 		{"response received", func(frame []byte) {
-			mustSend(t, p.c, frame)
+			noError(t, p.c.SendRaw(frame))
 			if _, err := p.c.ReceiveFrame(); err != nil {
 				t.Fatal(err)
 			}
@@ -253,20 +227,14 @@ func TestRetryAfterKillIsStoredOnce(t *testing.T) {
 		base := p.next()
 		b = restart(t, b, syscall.SIGKILL)
 		p.c = dial(t, b)
-		if a := p.send(0, sequence, 3); a.Code != 0 || a.Base != base {
-			t.Fatalf("%s: retry = code %d offset %d (%s), want 0 and %d", moment.name, a.Code, a.Base, a.Text, base)
-		}
+		p.expect(moment.name, p.bytes(0, sequence, 3), 0, base)
 		p.markStored(0, sequence, 3)
-		p.retry(0, sequence, 3, base)
+		for back := range batch.Sequence(5) {
+			p.retry(0, sequence-3*back, 3, base-3*batch.Offset(back))
+		}
+		p.rejected(0, sequence-15, 3, codeOutOfOrder)
 		p.mustHold(t, p.c, 0)
 		sequence += 3
 	}
 	p.store(0, sequence, 1)
-}
-
-func mustSend(t *testing.T, c *rawclient.Client, raw []byte) {
-	t.Helper()
-	if err := c.SendRaw(raw); err != nil {
-		t.Fatal(err)
-	}
 }

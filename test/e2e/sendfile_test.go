@@ -10,11 +10,9 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -28,25 +26,6 @@ import (
 )
 
 const sendfileBytes = "oncemq_fetched_sendfile_bytes_total"
-
-func noError(t testing.TB, err error) {
-	if t.Helper(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// metric returns the value of a metric without labels.
-func metric(t testing.TB, b *brokerproc.Broker, name string) (value float64) {
-	t.Helper()
-	resp, err := http.Get("http://" + b.Config().HTTP + "/metrics")
-	noError(t, err)
-	page, err := io.ReadAll(resp.Body)
-	noError(t, errors.Join(err, resp.Body.Close()))
-	_, rest, _ := strings.Cut(string(page), "\n"+name+" ")
-	_, err = fmt.Sscan(rest, &value)
-	noError(t, err)
-	return value
-}
 
 // storeNoise stores batches of one random record each and returns their total size in bytes.
 func storeNoise(t testing.TB, c *rawclient.Client, topic rawclient.Topic, partition int32, batches, size int) (stored int) {
@@ -93,7 +72,7 @@ func TestSendfileResponseMatchesReadResponse(t *testing.T) {
 			noError(t, err)
 			all = append(all, bytes.Clone(resp))
 		}
-		sent, records := int(metric(t, b, sendfileBytes)), int(metric(t, b, "oncemq_fetched_records_total"))
+		sent, records := int(brokerMetric(t, b, sendfileBytes)), int(brokerMetric(t, b, "oncemq_fetched_records_total"))
 		if sent != wantSent*len(all) || records != 34*len(all) {
 			t.Errorf("%d responses had %d records and %d sendfile bytes, want 34 and %d each", len(all), records, sent, wantSent)
 		}
@@ -123,7 +102,7 @@ func TestFreshBatchesBetweenFramesMatchReadResponse(t *testing.T) {
 	response := func(b *brokerproc.Broker) []byte {
 		resp, err := rawclient.Roundtrip[*kmsg.FetchResponse](dial(t, b), fetchOfAll(12, topic, 1))
 		noError(t, err)
-		if counted := metric(t, b, "oncemq_fetched_records_total"); counted != records {
+		if counted := brokerMetric(t, b, "oncemq_fetched_records_total"); counted != records {
 			t.Errorf("the broker counted %v fetched records, want %d", counted, records)
 		}
 		return resp.Topics[0].Partitions[0].RecordBatches
@@ -159,7 +138,7 @@ func TestTLSResponseMatchesSendfileResponse(t *testing.T) {
 		responses[i], err = client.ReceiveFrame()
 		noError(t, err)
 	}
-	if sent := int(metric(t, b, sendfileBytes)); !bytes.Equal(responses[0], responses[1]) || sent != large {
+	if sent := int(brokerMetric(t, b, sendfileBytes)); !bytes.Equal(responses[0], responses[1]) || sent != large {
 		t.Errorf("responses of %d and %d bytes, %d with sendfile; want equal ones, and %d", len(responses[0]), len(responses[1]), sent, large)
 	}
 }
@@ -256,12 +235,12 @@ func benchmarkFetch(b *testing.B, restart bool, batches int) {
 		broker, c = start(broker.Config())
 	}
 	b.SetBytes(int64(size))
-	before := metric(b, broker, "process_cpu_seconds_total")
+	before := brokerMetric(b, broker, "process_cpu_seconds_total")
 	for from := 0; b.Loop(); from = (from + batches) % all {
 		req := rawclient.FetchRequest(rawclient.FetchVersion, topic, 0, batch.Offset(from), 0)
 		req.MaxBytes = int32(size)
 		_, err := rawclient.Roundtrip[*kmsg.FetchResponse](c, req)
 		noError(b, err)
 	}
-	b.ReportMetric((metric(b, broker, "process_cpu_seconds_total")-before)/metric(b, broker, "oncemq_fetched_bytes_total")*(1<<30), "broker-s/GiB")
+	b.ReportMetric((brokerMetric(b, broker, "process_cpu_seconds_total")-before)/brokerMetric(b, broker, "oncemq_fetched_bytes_total")*(1<<30), "broker-s/GiB")
 }

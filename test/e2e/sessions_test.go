@@ -5,9 +5,6 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"io"
-	"net/http"
-	"regexp"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -57,13 +54,8 @@ func TestFranzSession(t *testing.T) {
 		consumer.PauseFetchPartitions(map[string][]int32{topic.Name: {round % partitions}})
 		consumer.ResumeFetchPartitions(map[string][]int32{topic.Name: {(round + partitions - 5) % partitions}})
 	}
-	resp, err := http.Get("http://" + b.Config().HTTP + "/metrics")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	if page, err := io.ReadAll(resp.Body); err != nil || !regexp.MustCompile(`(?m)^oncemq_fetch_sessions [1-9]`).Match(page) {
-		t.Errorf("broker reports no fetch session: %v", err)
+	if brokerMetric(t, b, "oncemq_fetch_sessions") < 1 {
+		t.Error("broker reports no fetch session")
 	}
 }
 

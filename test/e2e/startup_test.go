@@ -106,13 +106,6 @@ func TestUsageErrors(t *testing.T) {
 	}
 }
 
-func TestVersionCommand(t *testing.T) {
-	t.Parallel()
-	if code, out := runToEnd(t, "version"); code != 0 || !strings.Contains(out, "oncemq") {
-		t.Errorf("version: code %d, %q", code, out)
-	}
-}
-
 func TestProbes(t *testing.T) {
 	t.Parallel()
 	b := sharedBroker(t)

@@ -16,27 +16,6 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
-// awaitStatus waits until an HTTP path returns the wanted status.
-func awaitStatus(t *testing.T, b *brokerproc.Broker, path string, want int) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
-	defer cancel()
-	for ticker := time.NewTicker(time.Millisecond); ; {
-		status, err := b.Probe(ctx, path)
-		if err == nil && status == want {
-			ticker.Stop()
-			return
-		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("%s: %d, %v, want %d", path, status, err, want)
-		case <-b.Done():
-			t.Fatalf("%s: broker exited:\n%s", path, b.Output())
-		case <-ticker.C:
-		}
-	}
-}
-
 // stoppingBroker returns a broker that has received SIGTERM and is waiting for a client to read a
 // response larger than the socket buffers.
 func stoppingBroker(t *testing.T) (*brokerproc.Broker, net.Conn) {

@@ -6,9 +6,7 @@ import (
 	"bytes"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -17,7 +15,7 @@ import (
 
 const walLossPhrase = "lose write-ahead log"
 
-func brokerMetric(t *testing.T, b *brokerproc.Broker, name string) float64 {
+func brokerMetric(t testing.TB, b *brokerproc.Broker, name string) float64 {
 	t.Helper()
 	metrics, err := b.Metrics(t.Context())
 	value, found := metrics.Sum(name)
@@ -83,13 +81,6 @@ func zeroText(t *testing.T, data, pattern, text string) {
 	t.Fatalf("no file %s has %q", pattern, text)
 }
 
-func mustExitWith(t *testing.T, code int, want string, args ...string) {
-	t.Helper()
-	if got, out := runToEnd(t, args...); got != code || !strings.Contains(out, want) {
-		t.Fatalf("oncemq %s exited with %d, want %d and %q in:\n%s", strings.Join(args, " "), got, code, want, out)
-	}
-}
-
 // loseWAL removes the write-ahead log of a killed broker, and returns the JSON of accept-loss.
 func loseWAL(t *testing.T) string {
 	t.Helper()
@@ -98,11 +89,7 @@ func loseWAL(t *testing.T) string {
 	if err := os.RemoveAll(filepath.Join(data, "wal")); err != nil {
 		t.Fatal(err)
 	}
-	out, err := exec.CommandContext(t.Context(), oncemq(t), "accept-loss", data, "--wal", "--confirm", walLossPhrase, "--json").Output()
-	if err != nil {
-		t.Fatalf("accept-loss: %v", err)
-	}
-	return string(out)
+	return mustRunBinary(t, oncemq(t), "", "accept-loss", data, "--wal", "--confirm", walLossPhrase, "--json")
 }
 
 // The segment lacks a record, as it would after a power loss.
@@ -112,9 +99,9 @@ func TestWALIsReplayedWhenDisabled(t *testing.T) {
 	cfg := killWithWAL(t, data).Config()
 	zeroText(t, data, "groups/*/*.log", "paid 1")
 	before := listing(t, data)
-	mustExitWith(t, 0, "write-ahead log: startup replays", "check-data", data)
-	mustExitWith(t, 0, "payments/0: sound\n    offsets 0 to 2;", "check-data", data)
-	mustExitWith(t, 1, "not corrupt", "accept-loss", data, "--wal", "--confirm", walLossPhrase)
+	wantExitAndOutput(t, 0, "write-ahead log: startup replays", "check-data", data)
+	wantExitAndOutput(t, 0, "payments/0: sound\n    offsets 0 to 2;", "check-data", data)
+	wantExitAndOutput(t, 1, "not corrupt", "accept-loss", data, "--wal", "--confirm", walLossPhrase)
 	if listing(t, data) != before {
 		t.Error("files were changed")
 	}
@@ -139,16 +126,16 @@ func TestAcceptLossOfCorruptWAL(t *testing.T) {
 	// Every start writes the end of the state file again, with the same bytes.
 	stored := func() string { return listing(t, data+"/groups") + listing(t, data+"/wal") }
 	before, advice := stored(), "oncemq accept-loss "+data+" --wal"
-	mustExitWith(t, 5, advice, serveArgs(t, data)...)
-	mustExitWith(t, 5, advice, "check-data", data)
-	mustExitWith(t, 5, advice, "accept-loss", data, "payments/0")
-	mustExitWith(t, 2, "no partition", "accept-loss", data, "payments/0", "--wal")
-	mustExitWith(t, 1, "payments/0 would keep: offsets 0 to 0\n", "accept-loss", data, "--wal")
+	wantExitAndOutput(t, 5, advice, serveArgs(t, data)...)
+	wantExitAndOutput(t, 5, advice, "check-data", data)
+	wantExitAndOutput(t, 5, advice, "accept-loss", data, "payments/0")
+	wantExitAndOutput(t, 2, "no partition", "accept-loss", data, "payments/0", "--wal")
+	wantExitAndOutput(t, 1, "payments/0 would keep: offsets 0 to 0\n", "accept-loss", data, "--wal")
 	if stored() != before {
 		t.Error("files were changed")
 	}
-	mustExitWith(t, 0, "group billing: committed offset of payments/0 moved from 3 to 1", "accept-loss", data, "--wal", "--confirm", walLossPhrase)
-	mustExitWith(t, 0, "payments/0: sound", "check-data", data)
+	wantExitAndOutput(t, 0, "group billing: committed offset of payments/0 moved from 3 to 1", "accept-loss", data, "--wal", "--confirm", walLossPhrase)
+	wantExitAndOutput(t, 0, "payments/0: sound", "check-data", data)
 
 	b := ownBroker(t, cfg)
 	mustRun(t, b, "new 1\nnew 2\nnew 3\n", "produce", "payments")
