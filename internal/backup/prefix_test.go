@@ -25,6 +25,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -332,21 +333,10 @@ func TestNewLeaderHasAnotherPrefix(t *testing.T) {
 	wantContents(t, slow.restoreCompacted(between), slow.contents())
 }
 
-func flipByte(t *testing.T, fsys vfs.FS, path string) {
-	t.Helper()
-	file, err := fsys.Open(path)
-	noError(t, err)
-	b := make([]byte, 1)
-	_, err = file.ReadAt(b, 100)
-	noError(t, err)
-	_, err = file.WriteAt([]byte{b[0] ^ 1}, 100)
-	noError(t, errors.Join(err, file.Close()))
-}
-
 func TestCorruptPrefixOfTheSourceIsNotCopied(t *testing.T) {
 	n, disk := startCompactedNode(t), memfs.New()
 	topic, _ := n.Node().Topics().ByName("orders")
-	flipByte(t, n.fs, fmt.Sprintf("%s/groups/%016x/%s", dataDir, topic.Partitions[0].Group, n.prefix().Files[1].Name()))
+	vfstest.FlipBit(t, n.fs, fmt.Sprintf("%s/groups/%016x/%s", dataDir, topic.Partitions[0].Group, n.prefix().Files[1].Name()), 100)
 	o := n.options(disk)
 	o.Timeout = 0
 	if _, err := Run(t.Context(), o); !errors.Is(err, ErrUnavailable) || !errors.Is(err, partition.ErrCorrupt) {
@@ -368,7 +358,7 @@ func TestRestoreOfCorruptCompactedBackup(t *testing.T) {
 		segmentName(l.Group, l.Segments[0]): {"orders", 0, cleanPoint, end},
 	} {
 		d, data := directory{intact.KillClone(), backupDir}, memfs.New()
-		flipByte(t, d.fs, d.file(name))
+		vfstest.FlipBit(t, d.fs, d.file(name), 100)
 		wantRejected(t, d.fs, ErrCorrupt, name)
 		if _, err := restore(t, d.fs, nil); !errors.Is(err, ErrCorrupt) {
 			t.Fatalf("verification with %s corrupt: %v", name, err)

@@ -17,10 +17,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/outbox/store"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/pgtest"
+	"github.com/oncemq/oncemq/internal/testutil/waittest"
 	"github.com/oncemq/oncemq/oncemqtest"
 )
 
@@ -336,16 +336,8 @@ func wantError(t *testing.T, err error, text string) {
 	}
 }
 
-func await(t *testing.T, what string, condition func() bool) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
-	defer cancel()
-	for !condition() {
-		if !delay.Sleep(ctx, 20*time.Millisecond) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
-}
+// await polls a condition until it holds.
+var await = waittest.Poller{Interval: 20 * time.Millisecond, Timeout: hangTimeout}.Until
 
 func (s *shop) await(outcomes string) {
 	s.t.Helper()

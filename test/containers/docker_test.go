@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/waittest"
 )
 
 const (
@@ -57,18 +58,8 @@ func docker(t *testing.T, args ...string) string {
 	return run(t, "", dockerClient, args...)
 }
 
-// await polls check until it returns nil. After two minutes it fails the test with the last error.
-func await(t *testing.T, what string, check func() error) {
-	t.Helper()
-	timeout := time.After(2 * time.Minute)
-	for err := check(); err != nil; err = check() {
-		select {
-		case <-timeout:
-			t.Fatalf("%s: %v", what, err)
-		case <-time.After(250 * time.Millisecond):
-		}
-	}
-}
+// await polls a check until it returns nil.
+var await = waittest.Poller{Interval: 250 * time.Millisecond, Timeout: 2 * time.Minute}.Await
 
 func readText(t *testing.T, path string) string {
 	t.Helper()

@@ -103,7 +103,6 @@ var exceptions = []exception{
 	{"maporder", "internal/transaction/txnrules/expiry.go:Idle", "sorts only the few idle IDs"},
 	{"maporder", "internal/transaction/txnrules/read.go:List", "changes nothing, and its caller sorts"},
 
-	{"sleep", "internal/testutil/replicatest/replicatest.go:WaitFor", "polls a condition that has no channel"},
 	{"sleep", "test/compat/probe_commands.go:probeGroupMember", "polls another process"},
 	{"sleep", "test/conformance/go/kafkago/main.go:connect", "polls until the client has metadata"},
 	{"sleep", "test/compat/generate/workload.go:fill", "lets a released binary write its recovery points"},

@@ -3,7 +3,6 @@
 package machines_test
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -15,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/waittest"
 )
 
 const (
@@ -89,20 +90,8 @@ func runInNamespaces() error {
 	return cmd.Run()
 }
 
-// await polls check until it returns nil.
-func await(t *testing.T, what string, check func() error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-
-	for err := check(); err != nil; err = check() {
-		select {
-		case <-time.After(5 * time.Second): // each check takes CPU time from the machines
-		case <-ctx.Done():
-			t.Fatalf("waited %v for %s: %v", patience, what, err)
-		}
-	}
-}
+// await polls a check until it returns nil. Each check takes CPU time from the machines.
+var await = waittest.Poller{Interval: 5 * time.Second, Timeout: patience}.Await
 
 func readText(t *testing.T, path ...string) string {
 	t.Helper()

@@ -11,7 +11,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -105,7 +105,7 @@ type cluster struct {
 	machines map[nodeID]*machine
 	began    time.Time
 	random   *lockedRandom
-	logs     lockedLog
+	logs     logtest.Buffer
 	running  sync.WaitGroup // processes
 	serial   atomic.Int64   // makes written values unique
 	settled  atomic.Bool    // see op.final
@@ -366,24 +366,6 @@ func (c *cluster) logger(id nodeID) *slog.Logger {
 			return a
 		},
 	})).With("on", id)
-}
-
-// lockedLog collects the logs of all brokers.
-type lockedLog struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *lockedLog) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
-}
-
-func (l *lockedLog) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(b)
 }
 
 // lockedRandom is a seeded io.Reader for any goroutine.

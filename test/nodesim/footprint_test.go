@@ -99,10 +99,7 @@ func (y *years) forgetHistory() {
 		return
 	}
 	y.record(func(h *history) { h.starts, h.notes = nil, nil })
-
-	y.logs.mu.Lock()
-	defer y.logs.mu.Unlock()
-	y.logs.text.Reset()
+	y.logs.Reset()
 }
 
 // liveHeap estimates the bytes on the heap from its profile, without those of the in-memory disks.

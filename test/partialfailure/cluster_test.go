@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/waittest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -115,15 +116,7 @@ func (c *cluster) Must(err error) {
 // Await waits until check returns nil. After waitTimeout it fails with the last error.
 func (c *cluster) Await(what string, check func() error) {
 	c.t.Helper()
-	for deadline := time.Now().Add(waitTimeout); ; <-time.After(pollInterval) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			c.t.Fatalf("timed out waiting for %s: %v", what, err)
-		}
-	}
+	waittest.Poller{Interval: pollInterval, Timeout: waitTimeout}.Await(c.t, what, check)
 }
 
 // StartAll starts all nodes and waits until they are ready.

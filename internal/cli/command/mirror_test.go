@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
+	"github.com/oncemq/oncemq/internal/testutil/waittest"
 )
 
 var smallInternalTopics = brokertest.Settings("offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1", "group.initial.rebalance.delay.ms=0")
@@ -68,14 +69,7 @@ func matchAll(what, text string, patterns ...string) error {
 
 func (t mirrorTest) eventually(check func() error) {
 	t.Helper()
-	timeout := time.After(time.Minute)
-	for err := check(); err != nil; err = check() {
-		select {
-		case <-timeout:
-			t.Fatal(err)
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
+	waittest.Poller{Interval: 20 * time.Millisecond, Timeout: time.Minute}.Await(t, "a condition", check)
 }
 
 // runningService is `mirror run` or `outbox run` with its metrics, on a terminal.

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // The data directory of a cluster opens only with its original founder list and position.
@@ -68,17 +69,7 @@ func many(n int) []string {
 
 func identityFile(t testing.TB, fs vfs.FS) []byte {
 	t.Helper()
-	file, err := fs.Open("var/data/identity")
-	if err != nil {
-		t.Fatal(err)
-	}
-	size, err := file.Size()
-	b := make([]byte, size)
-	_, err2 := file.ReadAt(b, 0)
-	if err := errors.Join(err, err2, file.Close()); err != nil {
-		t.Fatal(err)
-	}
-	return b
+	return vfstest.Read(t, fs, "var/data/identity")
 }
 
 func setIdentityFile(t testing.TB, fs vfs.FS, b []byte) {

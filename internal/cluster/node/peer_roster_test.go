@@ -23,6 +23,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // contentsOf returns the files below a directory.
@@ -36,19 +37,7 @@ func contentsOf(t *testing.T, fsys vfs.FS, dir string) map[string]string {
 		}
 		return files
 	}
-	file, err := fsys.Open(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	size, err := file.Size()
-	content := make([]byte, size)
-	if err == nil && size > 0 {
-		_, err = file.ReadAt(content, 0)
-	}
-	if err = errors.Join(err, file.Close()); err != nil {
-		t.Fatal(err)
-	}
-	return map[string]string{dir: string(content)}
+	return map[string]string{dir: string(vfstest.Read(t, fsys, dir))}
 }
 
 func awaitFatal(t *testing.T, fatal <-chan error) error {

@@ -28,6 +28,7 @@ import (
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/waittest"
 	"github.com/oncemq/oncemq/internal/tools/localcluster"
 )
 
@@ -266,11 +267,5 @@ func must(t *testing.T, err error) {
 // eventually waits until done returns true.
 func eventually(t *testing.T, done func() bool) {
 	t.Helper()
-	for deadline := time.After(patience); !done(); {
-		select {
-		case <-deadline:
-			t.Fatal("timed out waiting for a condition")
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
+	waittest.Poller{Interval: 20 * time.Millisecond, Timeout: patience}.Until(t, "a condition", done)
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // A full disk rejects new batches but still acknowledges retries. Every pipelined batch gets the
@@ -201,7 +201,7 @@ func TestCorruptDataIsNotServed(t *testing.T) {
 	s := openStack(t, fs, 1)
 	defer s.close()
 	s.fill(7, 0, 10)
-	flip(t, fs, "data/groups/7/"+s.files(".log")[0], 1500)
+	vfstest.FlipBit(t, fs, "data/groups/7/"+s.files(".log")[0], 1500)
 	before, err := s.partition.Read(nil, 0, 5000, true)
 	if err != nil || len(before) == 0 {
 		t.Fatalf("read before the corruption: %d bytes, %v", len(before), err)
@@ -223,18 +223,4 @@ func TestCorruptDataIsNotServed(t *testing.T) {
 		t.Fatalf("read elsewhere: %d bytes, %v", len(data), err)
 	}
 	s.fill(7, 10, 1)
-}
-
-// flip flips one bit of a file.
-func flip(t testing.TB, fs vfs.FS, path string, at int64) {
-	t.Helper()
-	file, err := fs.Open(path)
-	must(t, err)
-	b := make([]byte, 1)
-	_, err = file.ReadAt(b, at)
-	must(t, err)
-	b[0] ^= 1
-	_, err = file.WriteAt(b, at)
-	must(t, err)
-	must(t, file.Close())
 }

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/steptest"
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // disks checks, at each acknowledgment, what the three disks would hold after a simultaneous power
@@ -98,18 +99,8 @@ func (d *disks) look(sent []byte, base batch.Offset) {
 
 // has reports whether a file of the log contains record.
 func (d *disks) has(fs *memfs.FS, record []byte) bool {
-	const dir = "data/groups/7"
-	names, err := fs.List(dir)
-	must(d.T, err)
-	for _, name := range names {
-		f, err := fs.Open(filepath.Join(dir, name))
-		must(d.T, err)
-		size, err := f.Size()
-		must(d.T, err)
-		content := make([]byte, size)
-		_, _ = f.ReadAt(content, 0)
-		must(d.T, f.Close())
-		if bytes.Contains(content, record) {
+	for _, content := range vfstest.ReadDir(d.T, fs, "data/groups/7") {
+		if strings.Contains(content, string(record)) {
 			return true
 		}
 	}

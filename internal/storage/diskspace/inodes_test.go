@@ -45,8 +45,8 @@ func TestFailedWriteNamesWhatIsMissing(t *testing.T) {
 				// The lack of inodes outlasts the time for which the disk counts as full.
 				f.ReportFull(syscall.ENOSPC)
 				advance(time.Minute)
-				named := f.log.count("out of inodes; no file can be created") == 1 && f.log.count(InodeAdvice) > 0
-				if f.OutOfInodes() != test.wantInodes || named != test.wantInodes || f.log.count("disk space low") > 0 != test.bytesLow {
+				named := f.log.Count("out of inodes; no file can be created") == 1 && f.log.Count(InodeAdvice) > 0
+				if f.OutOfInodes() != test.wantInodes || named != test.wantInodes || f.log.Count("disk space low") > 0 != test.bytesLow {
 					t.Errorf("OutOfInodes = %t, want %t, and low disk space: %t. Log:\n%s", f.OutOfInodes(), test.wantInodes, test.bytesLow, &f.log)
 				}
 

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -16,40 +14,15 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
-
-// logBuffer collects log output.
-type logBuffer struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *logBuffer) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(b)
-}
-
-func (l *logBuffer) count(text string) int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return strings.Count(l.text.String(), text)
-}
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
-}
-
-func (l *logBuffer) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
 
 // fixture is a running Monitor on a disk of diskSize bytes.
 type fixture struct {
 	*Monitor
 	mem     *memfs.FS
 	foreign []string // files of other programs
-	log     logBuffer
+	log     logtest.Buffer
 	parked  atomic.Int64
 	// a failed retry unparks the writers, which fail again asynchronously
 	failAsync          atomic.Bool
@@ -64,7 +37,7 @@ func startMonitor(t *testing.T, fs func(*memfs.FS) vfs.FS) *fixture {
 	f := &fixture{mem: memfs.New()}
 	f.mem.SetCapacity(diskSize)
 	f.Monitor = New(Config{
-		FS: fs(f.mem), Dir: "/", Now: time.Now, Logger: f.log.logger(),
+		FS: fs(f.mem), Dir: "/", Now: time.Now, Logger: f.log.Logger(),
 		Parked: func() int { return int(f.parked.Load()) },
 		Retry: func() {
 			f.retries.Add(1)
@@ -175,7 +148,7 @@ func TestLowWaterMark(t *testing.T) {
 			}
 		}
 		for line, want := range map[string]int{"disk space low": 2, "disk space recovered": 2, "level=ERROR": 0} {
-			if got := f.log.count(line); got != want {
+			if got := f.log.Count(line); got != want {
 				t.Errorf("%q logged %d times, want %d:\n%s", line, got, want, &f.log)
 			}
 		}
@@ -216,7 +189,7 @@ func TestFailedWriteReleasesReserve(t *testing.T) {
 			t.Fatal("reserve was not allocated again")
 		}
 		for line, want := range map[string]int{"released the reserve": 1, "disk full; accepted writes are waiting": 1, "pending writes completed": 1} {
-			if got := f.log.count(line); got != want {
+			if got := f.log.Count(line); got != want {
 				t.Errorf("%q logged %d times, want %d:\n%s", line, got, want, &f.log)
 			}
 		}
@@ -233,12 +206,12 @@ func TestFailedRetriesAreLoggedOnce(t *testing.T) {
 		f.parked.Store(1)
 		f.ReportFull(syscall.ENOSPC)
 		advance(time.Minute)
-		if f.log.count("waiting for free space") != 1 || f.log.count("pending writes completed") != 0 || f.retries.Load() < 10 {
+		if f.log.Count("waiting for free space") != 1 || f.log.Count("pending writes completed") != 0 || f.retries.Load() < 10 {
 			t.Errorf("after %d retries, want one line about waiting writes:\n%s", f.retries.Load(), &f.log)
 		}
 		f.clear(t)
 		advance(2 * MinFullDuration)
-		if f.log.count("waiting for free space") != 1 || f.log.count("pending writes completed") != 1 || f.Full() {
+		if f.log.Count("waiting for free space") != 1 || f.log.Count("pending writes completed") != 1 || f.Full() {
 			t.Errorf("Full = %v, want false and one line for each transition:\n%s", f.Full(), &f.log)
 		}
 	})
@@ -278,7 +251,7 @@ func TestMonitorErrorsAreHarmless(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := startMonitor(t, func(mem *memfs.FS) vfs.FS { return errfs.Wrap(mem, c.inject) })
 				advance(time.Minute)
-				if f.Full() || (f.reserveSize(t) > 0) != c.reserve || f.log.count("\n") != 1 || f.log.count(c.wantLog) != 1 {
+				if f.Full() || (f.reserveSize(t) > 0) != c.reserve || f.log.Count("\n") != 1 || f.log.Count(c.wantLog) != 1 {
 					t.Errorf("Full = %v, reserve = %d bytes, log:\n%s", f.Full(), f.reserveSize(t), &f.log)
 				}
 			})
@@ -338,7 +311,7 @@ func TestClaimsStopAtHalfTheFloor(t *testing.T) {
 		want("below the floor", -4096)
 		f.clear(t)
 		advance(time.Second)
-		if f.Headroom() <= 0 || f.log.count("nearly exhausted") != 1 || f.log.count("accepting offset commits") != 1 {
+		if f.Headroom() <= 0 || f.log.Count("nearly exhausted") != 1 || f.log.Count("accepting offset commits") != 1 {
 			t.Errorf("Headroom() = %d after recovery, with log:\n%s", f.Headroom(), f.log.String())
 		}
 	})

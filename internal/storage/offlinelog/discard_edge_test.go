@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // discardAndOpen calls DiscardCorrupt twice and opens the group.
@@ -36,21 +37,11 @@ func discardAndOpen(t *testing.T, cfg raftlog.Config, what string) *raftlog.Log 
 	return l
 }
 
-// corruptByte overwrites one byte of a file.
-func corruptByte(t *testing.T, disk *memfs.FS, path string, at int64) {
-	t.Helper()
-	f, err := disk.Open(path)
-	must(t, err)
-	_, err = f.WriteAt([]byte{0xee}, at)
-	must(t, err)
-	must(t, f.Close())
-}
-
 // Retention raises the log start offset with an entry in the newest segment and drops the older
 // segments. A byte before that entry is then corrupted, so the entry is discarded and the snapshot
 // predates it.
 func TestDiscardKeepsLogStart(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	c := newGroupScript(t, 1, mem, 1<<20)
 	put := func() { c.putRecord(strings.Repeat("x", 50)) }
 	put()
@@ -63,7 +54,7 @@ func TestDiscardKeepsLogStart(t *testing.T) {
 	must(t, c.log.DropBefore(second))
 	c.close()
 	disk := mem.KillClone()
-	corruptByte(t, disk, c.path(second, ".log"), 96+61+10)
+	vfstest.Overwrite(t, disk, c.path(second, ".log"), 96+61+10, []byte{0xee})
 	l := discardAndOpen(t, (&closedGroup{groupScript: c, disk: disk}).on(t, disk, boot1), "log start")
 	if first, start := l.Segments().FirstOffset(), l.LoadedSnapshot().LogStart; start != first {
 		t.Errorf("log starts at offset %d, but the snapshot has log start offset %d", first, start)
@@ -72,7 +63,7 @@ func TestDiscardKeepsLogStart(t *testing.T) {
 
 // The only segment is missing, but its index exists.
 func TestDiscardWithOrphanedIndex(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	c := builtGroup(t, mem, 1)
 	c.close()
 	must(t, mem.Remove(c.path(2, ".log")))
@@ -82,7 +73,7 @@ func TestDiscardWithOrphanedIndex(t *testing.T) {
 // A crash between removing segments and removing their snapshots leaves a snapshot without a
 // segment, and the remaining segment's snapshot is missing. The log is intact.
 func TestDiscardSkipsLeftoverSnapshot(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	c := builtGroup(t, mem, 3)
 	c.putLogStart(c.end().nextOffset)
 	third := c.firsts()[2]
@@ -101,7 +92,7 @@ func TestDiscardSkipsLeftoverSnapshot(t *testing.T) {
 
 // No segment is readable but an older snapshot is, so the whole log is lost.
 func TestInspectReportsLossOfWholeLog(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	c := builtGroup(t, mem, 3)
 	c.putLogStart(c.end().nextOffset)
 	second, third := c.firsts()[1], c.firsts()[2]
@@ -109,7 +100,7 @@ func TestInspectReportsLossOfWholeLog(t *testing.T) {
 	c.close()
 	must(t, mem.Remove(c.path(third, snapshot.Suffix)))
 	must(t, mem.Remove(c.path(third, ".idx")))
-	corruptByte(t, mem, c.path(third, ".log"), 5)
+	vfstest.Overwrite(t, mem, c.path(third, ".log"), 5, []byte{0xee})
 	cfg := (&closedGroup{groupScript: c}).on(t, mem, boot1)
 	i := Inspect(cfg)
 	if want := c.states[second-2].nextOffset; !i.Salvageable || !i.Loss.Truncates || i.Loss.Kept().Next != want {
@@ -121,11 +112,11 @@ func TestInspectReportsLossOfWholeLog(t *testing.T) {
 // The only segment has a corrupt header and no index, so nothing of the log remains. The process or
 // machine crashes before each operation.
 func TestDiscardOfWholeLogResumesAfterCrash(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	c := builtGroup(t, mem, 1)
 	c.close()
 	must(t, mem.Remove(c.path(2, ".idx")))
-	corruptByte(t, mem, c.path(2, ".log"), 5)
+	vfstest.Overwrite(t, mem, c.path(2, ".log"), 5, []byte{0xee})
 	type end struct {
 		disk *memfs.FS
 		boot [16]byte
@@ -153,7 +144,7 @@ func TestDiscardOfWholeLogResumesAfterCrash(t *testing.T) {
 // its entry is kept.
 func TestDiscardClearsRecoveryPointInRemovedSegment(t *testing.T) {
 	for _, at := range []int64{5, 100} { // header, first entry
-		mem := newStateFS(t)
+		mem := vfstest.NewDisk(t, stateDir)
 		c := builtGroup(t, mem, 2)
 		c.beginTerm()
 		must(t, c.log.Segments().Roll())
@@ -164,7 +155,7 @@ func TestDiscardClearsRecoveryPointInRemovedSegment(t *testing.T) {
 		firsts := c.firsts()
 		last := firsts[len(firsts)-1]
 		disk := mem.KillClone() // before the next recovery point
-		corruptByte(t, disk, c.path(last, ".log"), at)
+		vfstest.Overwrite(t, disk, c.path(last, ".log"), at, []byte{0xee})
 		p := &closedGroup{groupScript: c, disk: disk, firsts: firsts}
 		discardAndOpen(t, p.on(t, disk, boot1), "recovery point")
 		c.close()
@@ -174,7 +165,7 @@ func TestDiscardClearsRecoveryPointInRemovedSegment(t *testing.T) {
 // The only segment has no record, as in a partition that gets only duplicates. The entries after the
 // corruption must not be kept at the cost of the snapshot.
 func TestDiscardKeepsSnapshotIfNoRecordFollows(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	c := newGroupScript(t, 1, mem, 1<<20)
 	c.putRecord("x")
 	c.roll()
@@ -187,7 +178,7 @@ func TestDiscardKeepsSnapshotIfNoRecordFollows(t *testing.T) {
 	const header, frame = 96, 48
 	for entry := range int64(3) {
 		disk := mem.KillClone()
-		corruptByte(t, disk, c.path(second, ".log"), header+(entry+1)*frame-1)
+		vfstest.Overwrite(t, disk, c.path(second, ".log"), header+(entry+1)*frame-1, []byte{0xee})
 		l := discardAndOpen(t, (&closedGroup{groupScript: c, disk: disk}).on(t, disk, boot1), "no records")
 		if snap := l.LoadedSnapshot(); snap.Index != second-1 || string(snap.Body) == emptyBody {
 			t.Errorf("entry %d is corrupt: the snapshot at index %d has the body %q", entry, snap.Index, snap.Body)
@@ -201,7 +192,7 @@ func TestDiscardLeavesMovedReplicaAlone(t *testing.T) {
 	single := func(kind pb.ConfChangeType, id uint64) *pb.ConfChangeSingle {
 		return &pb.ConfChangeSingle{Type: kind.Enum(), NodeId: new(id)}
 	}
-	intact := newStateFS(t)
+	intact := vfstest.NewDisk(t, stateDir)
 	c := newGroupScript(t, 1, intact, 1<<20)
 	founded := c.snap(1)
 	founded.Members.Voters = []uint64{other}
@@ -229,7 +220,9 @@ func TestDiscardLeavesMovedReplicaAlone(t *testing.T) {
 	p := &closedGroup{groupScript: c}
 	for lost := range raftid.Index(6) {
 		for what, corrupt := range map[string]func(*memfs.FS){
-			"end": func(disk *memfs.FS) { corruptByte(t, disk, c.path(2+lost, ".log"), seglog.HeaderBytes+30) },
+			"end": func(disk *memfs.FS) {
+				vfstest.Overwrite(t, disk, c.path(2+lost, ".log"), seglog.HeaderBytes+30, []byte{0xee})
+			},
 			"start": func(disk *memfs.FS) {
 				must(t, disk.Remove(c.path(2, snapshot.Suffix)))
 				for i := range lost {
@@ -259,7 +252,7 @@ func TestDiscardLeavesMovedReplicaAlone(t *testing.T) {
 
 // The first batch is lost, so a new first snapshot is derived and the later ones are replaced.
 func TestDiscardCorruptKeepsSections(t *testing.T) {
-	disk := newStateFS(t)
+	disk := vfstest.NewDisk(t, stateDir)
 	c := newGroupScript(t, 1, disk, 1<<20)
 	sections := snapshot.Sections{testTag: []byte("opaque")}
 	for range 3 {
@@ -271,7 +264,7 @@ func TestDiscardCorruptKeepsSections(t *testing.T) {
 		}
 	}
 	must(t, c.log.Close())
-	corruptByte(t, disk, c.path(2, ".log"), seglog.HeaderBytes+batch.HeaderSize)
+	vfstest.Overwrite(t, disk, c.path(2, ".log"), seglog.HeaderBytes+batch.HeaderSize, []byte{0xee})
 
 	l := discardAndOpen(t, c.cfg, "sections")
 	if got := l.LoadedSnapshot().Sections; !reflect.DeepEqual(got, sections) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // site is an entry or a segment header in a file.
@@ -24,7 +25,7 @@ type site struct {
 // the last batch but one moves the log start to start. No segment has been dropped.
 func newTrimmed(t *testing.T, segments int, start batch.Offset) (*closedGroup, []site) {
 	t.Helper()
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	c := newGroupScript(t, 1, mem, 2500)
 	c.beginTerm()
 	for offset := range batch.Offset(3 * segments) {
@@ -42,7 +43,7 @@ func newTrimmed(t *testing.T, segments int, start batch.Offset) (*closedGroup, [
 	var sites []site
 	for _, first := range p.firsts {
 		path := c.path(first, ".log")
-		content := []byte(filesOf(t, mem, c.cfg.Dir)[filepath.Base(path)])
+		content := []byte(vfstest.ReadDir(t, mem, c.cfg.Dir)[filepath.Base(path)])
 		for index, at := first-1, int64(0); at < int64(len(content)); index++ {
 			s := site{path: path, position: at, length: 12 + int64(binary.BigEndian.Uint32(content[at+8:]))}
 			if s.offset, s.next = c.states[index-1].nextOffset, c.states[index-1].nextOffset; index >= first {
@@ -98,7 +99,7 @@ func TestDiscardRecoversCorruptLogStartEntry(t *testing.T) {
 		p.discardTrimmedAndCheck(t, p.flip(t, n, entry), 4, fmt.Sprint("byte ", n), entry)
 	}
 	disk := p.flip(t, 47, entry)
-	corruptByte(t, disk, entry.path, entry.position+18)
+	vfstest.Overwrite(t, disk, entry.path, entry.position+18, []byte{0xee})
 	if i := p.inspect(t, disk, boot1); i.LogStart != 0 || i.Log.LogStartLimit != 5 {
 		t.Errorf("beyond correction: log start = %d, limit = %d, want 0 and 5", i.LogStart, i.Log.LogStartLimit)
 	}

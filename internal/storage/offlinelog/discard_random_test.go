@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 var mangleSeeds = flag.Int("mangle.seeds", testsize.Pick(15, 60),
@@ -21,10 +22,10 @@ var mangleSeeds = flag.Int("mangle.seeds", testsize.Pick(15, 60),
 func mangle(t *testing.T, disk *memfs.FS, dir string, rng *rand.Rand) string {
 	t.Helper()
 	what := ""
-	names := slices.Sorted(maps.Keys(filesOf(t, disk, dir)))
+	names := slices.Sorted(maps.Keys(vfstest.ReadDir(t, disk, dir)))
 	for range 1 + rng.IntN(3) {
 		name := names[rng.IntN(len(names))]
-		content, ok := filesOf(t, disk, dir)[name]
+		content, ok := vfstest.ReadDir(t, disk, dir)[name]
 		if !ok {
 			continue
 		}
@@ -46,7 +47,7 @@ func mangle(t *testing.T, disk *memfs.FS, dir string, rng *rand.Rand) string {
 			what += fmt.Sprintf(" zeroed %s %d-%d of %d", name, at, end, len(b))
 			clear(b[at:end])
 		}
-		writeFile(t, disk, path, b)
+		vfstest.Write(t, disk, path, b)
 	}
 	return what
 }
@@ -57,7 +58,7 @@ func TestDiscardRepairsRandomCorruption(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range uint64(*mangleSeeds) {
 		rng := rand.New(rand.NewPCG(seed, 77))
-		mem := newStateFS(t)
+		mem := vfstest.NewDisk(t, stateDir)
 		c := newGroupScript(t, seed, mem, 2500)
 		for range 10 + rng.IntN(40) {
 			c.step()

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"path/filepath"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 var groupStride = flag.Int("group.stride", 13, "corrupt every nth byte, or fail every nth operation; 1 tries each")
@@ -16,7 +18,7 @@ func TestDiscardRepairsAnyFlippedByte(t *testing.T) {
 	p := newClosedGroup(t)
 	seen := map[string]int{}
 	for n, name := range p.names {
-		size := len(filesOf(t, p.disk, p.cfg.Dir)[name])
+		size := len(vfstest.ReadDir(t, p.disk, p.cfg.Dir)[name])
 		for i := n % *groupStride; i < size; i += *groupStride {
 			for _, boot := range [][16]byte{boot1, boot2} {
 				disk := p.change(t, name, func(b []byte) []byte { b[i] ^= 0x20; return b })

@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // closedGroup is a closed group, usually of three segments, with its model.
@@ -32,11 +33,11 @@ type closedGroup struct {
 
 func newClosedGroup(t testing.TB) *closedGroup {
 	t.Helper()
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	c := builtGroup(t, mem, 3)
 	p := &closedGroup{groupScript: c, disk: mem, firsts: c.firsts()}
 	c.close()
-	p.names = slices.Sorted(maps.Keys(filesOf(t, mem, c.cfg.Dir)))
+	p.names = slices.Sorted(maps.Keys(vfstest.ReadDir(t, mem, c.cfg.Dir)))
 	return p
 }
 
@@ -135,7 +136,7 @@ func (p *closedGroup) discardAndCheck(t *testing.T, disk *memfs.FS, boot [16]byt
 
 func sizeOf(t testing.TB, disk *memfs.FS, dir string, suffixes ...string) (size int) {
 	t.Helper()
-	for name, content := range filesOf(t, disk, dir) {
+	for name, content := range vfstest.ReadDir(t, disk, dir) {
 		if slices.Contains(suffixes, filepath.Ext(name)) {
 			size += len(content)
 		}
@@ -211,10 +212,10 @@ func (p *closedGroup) change(t testing.TB, name string, change func([]byte) []by
 	t.Helper()
 	disk := p.disk.KillClone()
 	path := filepath.Join(p.cfg.Dir, name)
-	content := []byte(filesOf(t, disk, p.cfg.Dir)[name])
+	content := []byte(vfstest.ReadDir(t, disk, p.cfg.Dir)[name])
 	must(t, disk.Remove(path))
 	if b := change(content); b != nil {
-		writeFile(t, disk, path, b)
+		vfstest.Write(t, disk, path, b)
 	}
 	return disk.CrashClone(100, p.crashRNG) // makes the change durable
 }
@@ -224,7 +225,7 @@ func TestDiscardRepairsAnyMissingOrShortFile(t *testing.T) {
 	p := newClosedGroup(t)
 	seen := map[string]int{}
 	for _, name := range p.names {
-		size := len(filesOf(t, p.disk, p.cfg.Dir)[name])
+		size := len(vfstest.ReadDir(t, p.disk, p.cfg.Dir)[name])
 		for _, boot := range [][16]byte{boot1, boot2} {
 			disk := p.change(t, name, func([]byte) []byte { return nil })
 			seen[p.discardAndCheck(t, disk, boot, name+" is missing")]++
@@ -250,7 +251,7 @@ func TestDiscardWithoutValidSnapshotKeepsLog(t *testing.T) {
 			for n, first := range p.firsts {
 				must(t, disk.Remove(p.path(first, snapshot.Suffix)))
 				if bad {
-					writeFile(t, disk, p.path(first, snapshot.Suffix), []byte("OMQBASE1 no more"))
+					vfstest.Write(t, disk, p.path(first, snapshot.Suffix), []byte("OMQBASE1 no more"))
 				}
 				if n < kept {
 					must(t, disk.Remove(p.path(first, ".log")))
@@ -260,7 +261,7 @@ func TestDiscardWithoutValidSnapshotKeepsLog(t *testing.T) {
 			if result := p.discardAndCheck(t, disk, boot1, fmt.Sprint("corrupt snapshots: ", bad)); !strings.HasSuffix(result, "end, empty state") {
 				t.Fatalf("corrupt snapshots %v, %d segments missing: unexpected outcome %s", bad, kept, result)
 			}
-			if _, there := filesOf(t, disk, p.cfg.Dir)[filepath.Base(p.path(p.firsts[2], snapshot.Suffix))+vfs.QuarantineSuffix]; there != bad {
+			if _, there := vfstest.ReadDir(t, disk, p.cfg.Dir)[filepath.Base(p.path(p.firsts[2], snapshot.Suffix))+vfs.QuarantineSuffix]; there != bad {
 				t.Fatalf("corrupt snapshot quarantined = %v, want %v", there, bad)
 			}
 		}
@@ -292,7 +293,7 @@ func TestDiscardRepairsLogShorterThanStateFile(t *testing.T) {
 // The last segment is missing and only its snapshot shows it. Its entries are lost, and with them
 // their producer state.
 func TestDiscardDetectsLostLastSegmentBySnapshot(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	c := builtGroup(t, mem, 3)
 	p := &closedGroup{groupScript: c, disk: mem, firsts: c.firsts()}
 	must(t, errors.Join(c.log.Close(), c.cfg.State.Close())) // no recovery point was written yet
@@ -351,7 +352,7 @@ func TestDiscardRejectsUnsafeRepairs(t *testing.T) {
 		},
 		"three replicas in the metadata, and no valid snapshot": func(t *testing.T, disk *memfs.FS, cfg *raftlog.Config) {
 			for _, first := range p.firsts {
-				corruptByte(t, disk, p.path(first, snapshot.Suffix), 20)
+				vfstest.Overwrite(t, disk, p.path(first, snapshot.Suffix), 20, []byte{0xee})
 			}
 			must(t, disk.Remove(p.path(p.firsts[0], ".log")))
 			cfg.InitialSnapshot = new(p.snap(1))
@@ -365,18 +366,18 @@ func TestDiscardRejectsUnsafeRepairs(t *testing.T) {
 			must(t, cfg.State.CreateReplica(1, logReplica, 1))
 		},
 		"a foreign file": func(t *testing.T, disk *memfs.FS, cfg *raftlog.Config) {
-			writeFile(t, disk, cfg.Dir+"/2.log", []byte("x"))
+			vfstest.Write(t, disk, cfg.Dir+"/2.log", []byte("x"))
 		},
 	} {
 		disk := corrupt.KillClone()
 		cfg := p.on(t, disk, boot1)
 		change(t, disk, &cfg)
-		before := fmt.Sprint(filesOf(t, disk, cfg.Dir))
+		before := fmt.Sprint(vfstest.ReadDir(t, disk, cfg.Dir))
 		i := Inspect(cfg)
 		if err := discardAsPlanned(cfg); i.Salvageable || i.Err == nil || err == nil {
 			t.Errorf("%s: %+v, %v", name, i.Err, err)
 		}
-		if fmt.Sprint(filesOf(t, disk, cfg.Dir)) != before {
+		if fmt.Sprint(vfstest.ReadDir(t, disk, cfg.Dir)) != before {
 			t.Errorf("%s: files changed", name)
 		}
 	}

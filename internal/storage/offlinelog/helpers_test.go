@@ -3,7 +3,6 @@ package offlinelog
 import (
 	"encoding/binary"
 	"hash/crc32"
-	"path/filepath"
 	"slices"
 	"testing"
 
@@ -15,7 +14,6 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
 const (
@@ -40,14 +38,6 @@ func logConfig(fsys vfs.FS, state *statefile.File) raftlog.Config {
 	}
 }
 
-func newStateFS(t testing.TB) *memfs.FS {
-	t.Helper()
-	mem := memfs.New()
-	must(t, mem.MkdirAll(stateDir))
-	must(t, mem.SyncDir("/"))
-	return mem
-}
-
 func createState(t testing.TB, fsys vfs.FS) *statefile.File {
 	t.Helper()
 	s, err := statefile.Create(fsys, stateDir, testNode, boot1)
@@ -67,37 +57,6 @@ func must(t testing.TB, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-}
-
-// filesOf returns the content of all files in a directory.
-func filesOf(t testing.TB, mem *memfs.FS, dir string) map[string]string {
-	t.Helper()
-	names, err := mem.List(dir)
-	must(t, err)
-	files := map[string]string{}
-	for _, name := range names {
-		f, err := mem.Open(dir + "/" + name)
-		must(t, err)
-		size, err := f.Size()
-		must(t, err)
-		b := make([]byte, size)
-		if n, err := f.ReadAt(b, 0); n < len(b) {
-			t.Fatal(err)
-		}
-		must(t, f.Close())
-		files[name] = string(b)
-	}
-	return files
-}
-
-func writeFile(t testing.TB, fsys vfs.FS, name string, b []byte) {
-	t.Helper()
-	f, err := fsys.Create(name)
-	must(t, err)
-	must(t, f.WriteVAt([][]byte{b}, 0))
-	must(t, f.SyncData())
-	must(t, f.Close())
-	must(t, fsys.SyncDir(filepath.Dir(name)))
 }
 
 // storedBatch returns a batch of one record with its offset and term set.

@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // The log of a keyedShape has the offsets from 3 up to 21, in segments of three, and starts at 4.
@@ -45,7 +46,7 @@ type keyedShape struct {
 
 func (s keyedShape) build(t *testing.T) *closedGroup {
 	t.Helper()
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	c := &groupScript{t: t, crashRNG: rand.New(rand.NewPCG(1, 2)), term: 1, cfg: logConfig(mem, createState(t, mem))}
 	p, cfg := &closedGroup{groupScript: c}, c.cfg
 	snap := snapshot.Snapshot{Cluster: cfg.Identity.Cluster, Group: 1, Index: 9, Term: 1, Members: snapshot.Members{Voters: []uint64{uint64(logReplica)}}}
@@ -81,7 +82,7 @@ func (s keyedShape) build(t *testing.T) *closedGroup {
 	s.addFiles(t, p)
 	must(t, cfg.State.Close())
 	p.disk = mem.CrashClone(100, c.crashRNG)
-	p.names = slices.Sorted(maps.Keys(filesOf(t, p.disk, cfg.Dir)))
+	p.names = slices.Sorted(maps.Keys(vfstest.ReadDir(t, p.disk, cfg.Dir)))
 	return p
 }
 
@@ -168,7 +169,7 @@ func (p *closedGroup) corrupted(t *testing.T, changes ...string) *memfs.FS {
 		verb, target, _ := strings.Cut(change, " ")
 		first, suffix, _ := strings.Cut(target, ".")
 		before := q.disk
-		for name, content := range filesOf(t, q.disk, p.cfg.Dir) {
+		for name, content := range vfstest.ReadDir(t, q.disk, p.cfg.Dir) {
 			at := strings.Index(content, target)
 			if suffix != "" {
 				at = len(content) / 2
@@ -229,10 +230,10 @@ func TestDiscardInKeyRunsLeavesTheLogAlone(t *testing.T) {
 	p := keyedShape{keysEnd: 18}.build(t)
 	for _, change := range []string{"flip 6.keys", "remove 6.keys", "flip .manifest"} {
 		disk := p.corrupted(t, change)
-		before := filesOf(t, disk, p.cfg.Dir)
+		before := vfstest.ReadDir(t, disk, p.cfg.Dir)
 		cfg := p.on(t, disk, boot1)
 		must(t, discardAsPlanned(cfg))
-		after := filesOf(t, disk, p.cfg.Dir)
+		after := vfstest.ReadDir(t, disk, p.cfg.Dir)
 		for name, content := range before {
 			if !prefix.OwnsFile(name) && after[name] != content {
 				t.Errorf("%s: %s has changed", change, name)
@@ -297,11 +298,11 @@ func TestSettleReportsForgottenKeysThroughEveryCrash(t *testing.T) {
 
 func TestSettleRepairsKeys(t *testing.T) {
 	p := keyedShape{keysEnd: 18}.build(t)
-	before := filesOf(t, p.disk, p.cfg.Dir)
+	before := vfstest.ReadDir(t, p.disk, p.cfg.Dir)
 	var forgotten []OffsetRange
 	report := func(keys []OffsetRange) { forgotten = keys }
 	err := Settle(p.on(t, p.disk, boot1), testRules{}, Loss{}, nil, report)
-	if err != nil || forgotten != nil || !maps.Equal(filesOf(t, p.disk, p.cfg.Dir), before) {
+	if err != nil || forgotten != nil || !maps.Equal(vfstest.ReadDir(t, p.disk, p.cfg.Dir), before) {
 		t.Fatalf("Settle of intact runs = %v, %v, or has changed files", forgotten, err)
 	}
 

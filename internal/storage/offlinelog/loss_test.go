@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // closedGroup.corrupted explains changes such as "flip 6.keys".
@@ -28,7 +29,7 @@ func TestSettleReplacesAllSnapshotsThroughEveryCrash(t *testing.T) {
 		err := Settle(cfg, testRules{}, Loss{}, nil, func([]OffsetRange) {})
 		must(t, err)
 		wantKeysAfter(t, cfg, fmt.Sprint("before ", op), Loss{Tail: OffsetRange{keyedLogEnd, keyedLogEnd}})
-		for name, content := range filesOf(t, disk, cfg.Dir) {
+		for name, content := range vfstest.ReadDir(t, disk, cfg.Dir) {
 			if strings.HasSuffix(name, snapshot.Suffix) && !strings.HasSuffix(content, emptyBody) {
 				t.Fatalf("before %v: %s does not follow from the first snapshot", op, name)
 			}
@@ -58,7 +59,7 @@ func TestUnreportedLossKeepsTheReplicaClosed(t *testing.T) {
 	}
 
 	corruptFile := disk.KillClone()
-	corruptByte(t, corruptFile, cfg.Dir+"/loss", 30)
+	vfstest.Overwrite(t, corruptFile, cfg.Dir+"/loss", 30, []byte{0xee})
 	other := p.on(t, corruptFile, boot1)
 	must(t, discardAsPlanned(other))
 	wantKeysAfter(t, other, "corrupt loss file", loss)
@@ -86,9 +87,9 @@ func TestDiscardLosesNoMoreThanWasConfirmed(t *testing.T) {
 	confirmed := p.inspect(t, p.corrupted(t, "flip record 7."), boot1).Loss
 	for _, further := range []string{"flip record 9.", "flip record 19.", "remove 0.keys"} {
 		disk := p.corrupted(t, "flip record 7.", further)
-		before := filesOf(t, disk, p.cfg.Dir)
+		before := vfstest.ReadDir(t, disk, p.cfg.Dir)
 		err := DiscardCorrupt(p.on(t, disk, boot1), testRules{}, confirmed, nil)
-		if err == nil || !maps.Equal(filesOf(t, disk, p.cfg.Dir), before) {
+		if err == nil || !maps.Equal(vfstest.ReadDir(t, disk, p.cfg.Dir), before) {
 			t.Errorf("%s: DiscardCorrupt = %v, or files were changed", further, err)
 		}
 	}
@@ -105,9 +106,9 @@ func TestDiscardKeepsNoOtherRangeThanWasConfirmed(t *testing.T) {
 		t.Fatalf("both plans keep %v", kept)
 	}
 
-	before := filesOf(t, disk, p.cfg.Dir)
+	before := vfstest.ReadDir(t, disk, p.cfg.Dir)
 	err := DiscardCorrupt(p.on(t, disk, boot1), testRules{}, confirmed, nil)
-	if err == nil || !maps.Equal(filesOf(t, disk, p.cfg.Dir), before) {
+	if err == nil || !maps.Equal(vfstest.ReadDir(t, disk, p.cfg.Dir), before) {
 		t.Errorf("DiscardCorrupt = %v, or files were changed", err)
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // compactedOffsets are the records of newCompactedGroup.
@@ -35,7 +36,7 @@ func newCompactedGroup(t *testing.T) *closedGroup {
 	p.publish(t, l.Prefix(), 14, []batch.Offset{1, 2, 4, 5}, []batch.Offset{7, 10}, []batch.Offset{12, 13})
 	must(t, errors.Join(l.DropBefore(p.firsts[4]), l.Close(), cfg.State.Close()))
 	p.disk = p.disk.CrashClone(100, p.crashRNG)
-	p.names = slices.Sorted(maps.Keys(filesOf(t, p.disk, cfg.Dir)))
+	p.names = slices.Sorted(maps.Keys(vfstest.ReadDir(t, p.disk, cfg.Dir)))
 	return p
 }
 
@@ -163,9 +164,9 @@ func (p *closedGroup) atEachCrash(mem *memfs.FS, check func(*memfs.FS, [16]byte,
 func TestDiscardInPrefixLeavesTheLogAlone(t *testing.T) {
 	p := newCompactedGroup(t)
 	disk := p.compactedCases(t)[0].disk
-	before := filesOf(t, disk, p.cfg.Dir)
+	before := vfstest.ReadDir(t, disk, p.cfg.Dir)
 	must(t, discardAsPlanned(p.on(t, disk, boot1)))
-	after := filesOf(t, disk, p.cfg.Dir)
+	after := vfstest.ReadDir(t, disk, p.cfg.Dir)
 	for name, content := range before {
 		if name == p.prefixFile(1) {
 			name += vfs.QuarantineSuffix
@@ -238,7 +239,7 @@ func withPrefixAhead(t *testing.T) *closedGroup {
 	must(t, err)
 	p.publish(t, l.Prefix(), 30, []batch.Offset{16, 20, 21, 25}, []batch.Offset{29})
 	must(t, errors.Join(l.Close(), cfg.State.Close()))
-	p.names = slices.Sorted(maps.Keys(filesOf(t, p.disk, cfg.Dir)))
+	p.names = slices.Sorted(maps.Keys(vfstest.ReadDir(t, p.disk, cfg.Dir)))
 	return p
 }
 
@@ -288,9 +289,9 @@ func TestPrefixLeavesWithItsReplica(t *testing.T) {
 		disk := p.disk.KillClone()
 		cfg := p.on(t, disk, boot1)
 		if aside {
-			before := filesOf(t, disk, cfg.Dir)
+			before := vfstest.ReadDir(t, disk, cfg.Dir)
 			must(t, raftlog.SetAside(cfg, cfg.Dir+".aside"))
-			if !maps.Equal(filesOf(t, disk, cfg.Dir+".aside"), before) {
+			if !maps.Equal(vfstest.ReadDir(t, disk, cfg.Dir+".aside"), before) {
 				t.Fatal("not all files were set aside")
 			}
 		} else {
@@ -308,12 +309,12 @@ func TestPrefixLeavesWithItsReplica(t *testing.T) {
 
 // All records of a compacted partition may be in its prefix, and its segment empty.
 func TestCreateKeepsAPrefixWithoutReplicaRecord(t *testing.T) {
-	p, disk := newCompactedGroup(t), newStateFS(t)
+	p, disk := newCompactedGroup(t), vfstest.NewDisk(t, stateDir)
 	must(t, disk.MkdirAll(p.cfg.Dir))
 	name := p.prefixFile(1)
-	writeFile(t, disk, filepath.Join(p.cfg.Dir, name), []byte(filesOf(t, p.disk, p.cfg.Dir)[name]))
+	vfstest.Write(t, disk, filepath.Join(p.cfg.Dir, name), []byte(vfstest.ReadDir(t, p.disk, p.cfg.Dir)[name]))
 	err := raftlog.CreateGroup(logConfig(disk, createState(t, disk)), p.snap(1))
-	if _, kept := filesOf(t, disk, p.cfg.Dir)[name]; !kept || !raftlog.IsCorruption(err) {
+	if _, kept := vfstest.ReadDir(t, disk, p.cfg.Dir)[name]; !kept || !raftlog.IsCorruption(err) {
 		t.Fatalf("CreateGroup = %v, file kept: %t; want corruption", err, kept)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // intentPath exists while an install is pending.
@@ -24,11 +25,11 @@ type change struct {
 }
 
 func changes(t *testing.T) []change {
-	sender := openOn(t, newDisk(t))
+	sender := openOn(t, vfstest.NewDisk(t, testDir))
 	check(t, replace(sender, nil, 400, batchesAt(100, 110, 120), batchesAt(300, 310, 320)))
 	check(t, flush(sender, 50, 80))
 	check(t, flush(sender, 80, 500))
-	onlyKeys := openOn(t, withRuns(t, newDisk(t)))
+	onlyKeys := openOn(t, withRuns(t, vfstest.NewDisk(t, testDir)))
 	return []change{
 		{name: "first flush", empty: true, run: func(s *Store) error { return flush(s, 0, 10) }},
 		{name: "flush", run: func(s *Store) error { return flush(s, 80, 90) }},
@@ -71,7 +72,7 @@ func install(s *Store, from *Pin) error {
 
 func (c change) disk(t *testing.T) *memfs.FS {
 	if c.empty {
-		return newDisk(t)
+		return vfstest.NewDisk(t, testDir)
 	}
 	return withRuns(t, threeFiles(t))
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 const (
@@ -60,13 +61,6 @@ func basesOf(data []byte) (bases []batch.Offset) {
 		bases = append(bases, header(data).BaseOffset)
 	}
 	return bases
-}
-
-func newDisk(t testing.TB) *memfs.FS {
-	disk := memfs.New()
-	check(t, disk.MkdirAll(testDir))
-	check(t, disk.SyncDir("/"))
-	return disk
 }
 
 // configOn returns a Config whose blocks hold two batches of batchesAt, and which records generations
@@ -161,7 +155,7 @@ func replace(s *Store, remove []File, cleanPoint batch.Offset, files ...[][]byte
 
 // threeFiles returns a disk with a prefix of three files and clean point 200.
 func threeFiles(t testing.TB) *memfs.FS {
-	disk := newDisk(t)
+	disk := vfstest.NewDisk(t, testDir)
 	check(t, replace(openOn(t, disk), nil, 200, batchesAt(0, 10, 20, 30, 40, 50), batchesAt(100, 110, 120), batchesAt(190, 198)))
 	return disk
 }

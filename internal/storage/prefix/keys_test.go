@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // runContent is the same for all runs that start at first.
@@ -73,7 +74,7 @@ func readRun(r *Run) ([]byte, error) {
 }
 
 func TestKeyRunsAloneAreNoPrefix(t *testing.T) {
-	disk := withRuns(t, newDisk(t))
+	disk := withRuns(t, vfstest.NewDisk(t, testDir))
 	s := openOn(t, disk)
 	before := s.Manifest()
 	check(t, s.Trim(60))
@@ -124,7 +125,7 @@ func TestInvalidKeyChangesAreRejected(t *testing.T) {
 }
 
 func TestKeysBelowCoversWhatIsNeeded(t *testing.T) {
-	m := openOn(t, withRuns(t, newDisk(t))).Manifest()
+	m := openOn(t, withRuns(t, vfstest.NewDisk(t, testDir))).Manifest()
 	for needed, want := range map[batch.Offset]string{
 		0:  "end 0",
 		1:  "run [0, 40), end 40",
@@ -136,7 +137,7 @@ func TestKeysBelowCoversWhatIsNeeded(t *testing.T) {
 }
 
 func TestHeldRunOutlivesItsManifestAndAnInstall(t *testing.T) {
-	disk := withRuns(t, newDisk(t))
+	disk := withRuns(t, vfstest.NewDisk(t, testDir))
 	s := openOn(t, disk)
 	k := s.Keys()
 	runs, end := k.Hold()
@@ -170,7 +171,7 @@ func TestHeldRunOutlivesItsManifestAndAnInstall(t *testing.T) {
 }
 
 func TestLostRunIsCorruption(t *testing.T) {
-	disk := withRuns(t, newDisk(t))
+	disk := withRuns(t, vfstest.NewDisk(t, testDir))
 	s := openOn(t, disk)
 	runs, _ := s.Keys().Hold()
 	edit(t, disk, runs[0].Name(), func(b []byte) []byte { return b[1:] })
@@ -215,7 +216,7 @@ func (closedGate) BeginWrite(int64) bool { return false }
 func (closedGate) EndWrite(int64)        {}
 
 func TestOnlyMergesStopAtTheGate(t *testing.T) {
-	disk := newDisk(t)
+	disk := vfstest.NewDisk(t, testDir)
 	cfg := configOn(t, disk, disk)
 	cfg.Gate = closedGate{}
 	s := open(t, cfg)
@@ -228,7 +229,7 @@ func TestOnlyMergesStopAtTheGate(t *testing.T) {
 
 func TestPassesFlushesAndMergesLoseNoChange(t *testing.T) {
 	const steps = 30
-	disk := withRuns(t, newDisk(t))
+	disk := withRuns(t, vfstest.NewDisk(t, testDir))
 	s := openOn(t, disk)
 	var group sync.WaitGroup
 	for _, step := range []func(batch.Offset) error{

@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // hook is an injector that calls a function.
@@ -37,7 +38,7 @@ func TestReadsMatchAModel(t *testing.T) {
 			}
 			files = append(files, batches)
 		}
-		disk := newDisk(t)
+		disk := vfstest.NewDisk(t, testDir)
 		check(t, replace(openOn(t, disk), nil, end+2, files...))
 		s := openOn(t, disk)
 		for range 150 {
@@ -99,7 +100,7 @@ func checkTimes(t *testing.T, s *Store, in [][]byte, from, limit batch.Offset, t
 
 // A flipped bit anywhere fails Verify, and reads either fail at its block or are unaffected.
 func TestEveryCorruptByteIsDetected(t *testing.T) {
-	disk := newDisk(t)
+	disk := vfstest.NewDisk(t, testDir)
 	batches := batchesAt(0, 10, 20)
 	check(t, replace(openOn(t, disk), nil, 22, batches))
 	f := openOn(t, disk).Manifest().Files[0]
@@ -193,7 +194,7 @@ func TestReadSurvivesTheRemovalOfItsNextFile(t *testing.T) {
 }
 
 func TestConcurrentReadsSeeOneManifest(t *testing.T) {
-	disk := newDisk(t)
+	disk := vfstest.NewDisk(t, testDir)
 	s := openOn(t, disk)
 	check(t, replace(s, nil, 200, batchesAt(0), batchesAt(100)))
 	var done atomic.Bool
@@ -241,7 +242,7 @@ func TestReadersDoNotWaitForASync(t *testing.T) {
 
 // Only a batch that is returned is read, and it is read straight into the caller's buffer.
 func TestLargeBatchIsNotBuffered(t *testing.T) {
-	disk, reads := newDisk(t), 0
+	disk, reads := vfstest.NewDisk(t, testDir), 0
 	s := open(t, configOn(t, disk, errfs.Wrap(disk, errfs.On(errfs.OpRead, hook(func(errfs.Op) error { reads++; return nil })))))
 	large := newBatch(5, 2, 1<<20, 9)
 	check(t, replace(s, nil, 20, [][]byte{large}))
@@ -277,7 +278,7 @@ func TestReadErrors(t *testing.T) {
 
 func TestDigestDependsOnlyOnRecords(t *testing.T) {
 	digest := func(start batch.Offset, files ...[][]byte) [32]byte {
-		s := openOn(t, newDisk(t))
+		s := openOn(t, vfstest.NewDisk(t, testDir))
 		check(t, replace(s, nil, 100, files...))
 		check(t, s.Trim(start))
 		sum, err := s.Digest(0, noLimit)
@@ -302,7 +303,7 @@ func TestDigestDependsOnlyOnRecords(t *testing.T) {
 
 // During a read, a file is replaced and then written again with the same content and name.
 func TestReadIsRepeatedIfItsFileWasReplacedAndRestored(t *testing.T) {
-	s := openOn(t, newDisk(t))
+	s := openOn(t, vfstest.NewDisk(t, testDir))
 	check(t, replace(s, nil, 200, batchesAt(0)))
 	calls := 0
 	check(t, s.withManifest(func(m *Manifest) error {
@@ -322,7 +323,7 @@ func TestReadIsRepeatedIfItsFileWasReplacedAndRestored(t *testing.T) {
 func TestVerifyAcceptsFileThatWasReplacedAndRestored(t *testing.T) {
 	var s *Store
 	armed := false
-	s = openOn(t, errfs.Wrap(newDisk(t), hook(func(op errfs.Op) error {
+	s = openOn(t, errfs.Wrap(vfstest.NewDisk(t, testDir), hook(func(op errfs.Op) error {
 		if !armed || op.Kind != errfs.OpOpen {
 			return nil
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // corruptionCase is a corruption of threeFiles, whose first file has the blocks 0-11, 20-31 and 40-51.
@@ -188,7 +189,7 @@ func FuzzFile(f *testing.F) {
 		f.Add(b[:len(b)/2])
 	}
 	f.Fuzz(func(t *testing.T, content []byte) {
-		disk := newDisk(t)
+		disk := vfstest.NewDisk(t, testDir)
 		put(t, disk, "probe", content)
 		r, err := openReader(disk, testDir+"/probe")
 		check(t, err)

@@ -9,10 +9,11 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 func TestEmptyPrefixDoesNotTouchTheDisk(t *testing.T) {
-	disk := errfs.Wrap(newDisk(t), hook(func(op errfs.Op) error {
+	disk := errfs.Wrap(vfstest.NewDisk(t, testDir), hook(func(op errfs.Op) error {
 		t.Errorf("unexpected %v", op)
 		return nil
 	}))
@@ -79,7 +80,7 @@ func TestTrimRemovesWholeFilesAndHidesTheRest(t *testing.T) {
 }
 
 func TestTrimDuringAPassStaysInEffect(t *testing.T) {
-	for _, disk := range []vfs.FS{newDisk(t), threeFiles(t)} {
+	for _, disk := range []vfs.FS{vfstest.NewDisk(t, testDir), threeFiles(t)} {
 		s := openOn(t, disk)
 		p, old := s.BeginPass(), s.Manifest().Files
 		a, errA := writeFile(p, batchesAt(10))
@@ -124,7 +125,7 @@ func TestInvalidChangesAreRejected(t *testing.T) {
 }
 
 func TestCutLowersEverythingToTheEnd(t *testing.T) {
-	disk := newDisk(t)
+	disk := vfstest.NewDisk(t, testDir)
 	s := openOn(t, disk)
 	p := s.BeginPass()
 	w := p.NewWriter()
@@ -169,7 +170,7 @@ func TestCutBetweenFilesExtendsTheLastBatch(t *testing.T) {
 }
 
 func TestTransferResumesAndSupersedesPasses(t *testing.T) {
-	senderDisk, disk := threeFiles(t), newDisk(t)
+	senderDisk, disk := threeFiles(t), vfstest.NewDisk(t, testDir)
 	sender, s := openOn(t, senderDisk), openOn(t, disk)
 	check(t, errors.Join(replace(s, nil, 150, batchesAt(7), batchesAt(100, 110, 120)), s.Trim(1), s.Trim(2)))
 	pin := sender.Pin()
@@ -210,7 +211,7 @@ func TestTransferResumesAndSupersedesPasses(t *testing.T) {
 }
 
 func TestWrongBytesAreNotReceived(t *testing.T) {
-	senderDisk, disk := threeFiles(t), newDisk(t)
+	senderDisk, disk := threeFiles(t), vfstest.NewDisk(t, testDir)
 	pin, s := openOn(t, senderDisk).Pin(), openOn(t, disk)
 	r, err := s.Receive(pin.Manifest())
 	check(t, err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // The test uses a real file, because only that rejects a misaligned direct write.
@@ -41,7 +42,7 @@ func TestUncachedWritesKeepEveryByte(t *testing.T) {
 func TestLargeFileFailsAtEveryWrite(t *testing.T) {
 	batches := [][]byte{newBatch(0, 1, chunkBytes+100, 1), newBatch(1, 1, 2*chunkBytes, 1), newBatch(2, 1, 100, 1)}
 	for n := 0; ; n++ {
-		disk, full := newDisk(t), errfs.Fail(syscall.ENOSPC)
+		disk, full := vfstest.NewDisk(t, testDir), errfs.Fail(syscall.ENOSPC)
 		s := open(t, configOn(t, disk, errfs.Wrap(disk, errfs.PathSuffix(fileSuffix+temporarySuffix, errfs.On(errfs.OpWrite, errfs.OnIndex(n, full))))))
 		err := replace(s, nil, 3, batches)
 		if err == nil {

@@ -12,11 +12,12 @@ import (
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 func newBufferedFile(t *testing.T) *bufferedFile {
 	t.Helper()
-	file, err := newDisk(t).Create(testDir + "/buffered")
+	file, err := vfstest.NewDisk(t, testDir).Create(testDir + "/buffered")
 	must(t, err)
 	return &bufferedFile{File: file}
 }
@@ -149,7 +150,7 @@ func TestScrubAndPatchSeeBufferedEntries(t *testing.T) {
 }
 
 func TestBufferStaysWithinReservedSpace(t *testing.T) {
-	disk, gen := newDisk(t), newEntryGen(4)
+	disk, gen := vfstest.NewDisk(t, testDir), newEntryGen(4)
 	l := create(t, Config{FS: disk, Dir: testDir, Identity: testIdentity})
 	free, total, err := disk.Space(testDir)
 	must(t, err)
@@ -196,7 +197,7 @@ func TestFailedBufferWriteFailsLog(t *testing.T) {
 	} {
 		gen := newEntryGen(6)
 		afterHeader := errfs.On(errfs.OpWrite, errfs.OnIndex(1, errfs.ShortWrite(10, syscall.EIO)))
-		l := create(t, Config{FS: errfs.Wrap(newDisk(t), afterHeader), Dir: testDir, Identity: testIdentity})
+		l := create(t, Config{FS: errfs.Wrap(vfstest.NewDisk(t, testDir), afterHeader), Dir: testDir, Identity: testIdentity})
 		want := gen.batch(1, 100)
 		appendBuffered(t, l, []Entry{want})
 		if err := write(l, gen); !errors.Is(err, vfs.ErrSync) || !errors.Is(l.Append(nil), vfs.ErrSync) {

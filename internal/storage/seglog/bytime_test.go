@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // findTimeLinear is the reference for FindTime and NewestTime: it checks every header.
@@ -31,7 +32,7 @@ func findTimeLinear(entries []Entry, from, limit batch.Offset, timestamp int64) 
 func TestFindTimeMatchesLinearSearch(t *testing.T) {
 	for seed := range uint64(60) {
 		m := newEntryGen(seed)
-		l := create(t, testConfig(newDisk(t)))
+		l := create(t, testConfig(vfstest.NewDisk(t, testDir)))
 		entries := m.randomEntries(int(10+seed*3), 300)
 		rising := int64(0)
 		for i := range entries {

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 var seedFactor = flag.Int("seglog.seed-factor", 1,
@@ -56,7 +57,7 @@ func smallConfig(fs *memfs.FS, seed uint64) Config {
 }
 
 func newScript(t testing.TB, seed uint64) *script {
-	disk := newDisk(t)
+	disk := vfstest.NewDisk(t, testDir)
 	return &script{newModelDriver(t, seed, smallConfig(disk, seed)), disk}
 }
 
@@ -116,7 +117,7 @@ func (s *script) crash(disk *memfs.FS, sameBoot bool) {
 func TestRecoversFromCrashBeforeEveryOperation(t *testing.T) {
 	total, kinds := 0, map[string]int{}
 	for seed := range uint64(2 * *seedFactor) {
-		disk, rng := newDisk(t), rand.New(rand.NewPCG(seed, 7))
+		disk, rng := vfstest.NewDisk(t, testDir), rand.New(rand.NewPCG(seed, 7))
 		cfg := smallConfig(disk, seed)
 		w := &crashRecorder{disk: disk, rng: rng}
 		w.modelDriver = newModelDriver(t, seed, cfg)

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // quarantineFiles returns the sorted names of the quarantine files.
@@ -138,7 +139,7 @@ func TestDiscardCorruptBeforeQuarantinesOldSegments(t *testing.T) {
 			}), first))
 			disk := badHeader.disk.CrashClone(0, nil)
 			for quarantined, content := range want {
-				if got := readFile(t, disk, filepath.Join(testDir, quarantined)); string(got) != content {
+				if got := vfstest.Read(t, disk, filepath.Join(testDir, quarantined)); string(got) != content {
 					t.Fatalf("before %s: %s differs from its segment (%d bytes)", name, quarantined, len(got))
 				}
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // unsyncedTail is a log of entries 2 to 7, of which 2 to 4 were synced. It has no recovery point.
@@ -25,7 +26,7 @@ var unsyncedSegment = segmentName(testDir, 2, logSuffix)
 // newUnsyncedTail returns the log as a process leaves it that ends before or after a failed fsync.
 func newUnsyncedTail(t *testing.T, syncFails bool) unsyncedTail {
 	t.Helper()
-	u := unsyncedTail{disk: newDisk(t), ends: map[raftid.Index]int64{}}
+	u := unsyncedTail{disk: vfstest.NewDisk(t, testDir), ends: map[raftid.Index]int64{}}
 	l, err := Create(testConfig(u.disk), 2, 1, 0)
 	must(t, err)
 	for i := raftid.Index(2); i <= 7; i++ {
@@ -48,10 +49,7 @@ func newUnsyncedTail(t *testing.T, syncFails bool) unsyncedTail {
 // does.
 func (u unsyncedTail) lose(t *testing.T, i raftid.Index) {
 	t.Helper()
-	file, err := u.disk.Open(unsyncedSegment)
-	must(t, err)
-	_, err = file.WriteAt(make([]byte, 50), u.ends[i]-50)
-	must(t, errors.Join(err, file.Close()))
+	vfstest.Overwrite(t, u.disk, unsyncedSegment, u.ends[i]-50, make([]byte, 50))
 }
 
 // In the same boot, a bad entry is corruption exactly if a sync of it has succeeded. That does not

@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // Each disk operation of a script fails in turn with EIO, ENOSPC or a short write. The error names
@@ -37,7 +38,7 @@ func TestRecoversFromErrorAtEveryOperation(t *testing.T) {
 // operation.
 func failEach(t *testing.T, seed uint64, n int, kind errfs.Injector) bool {
 	t.Helper()
-	disk := newDisk(t)
+	disk := vfstest.NewDisk(t, testDir)
 	injector := errfs.OnIndex(n, kind)
 	f := &failingDriver{disk: disk, where: fmt.Sprintf("seed %d, %s", seed, injector)}
 	f.modelDriver = newModelDriver(t, seed, smallConfig(disk, seed))

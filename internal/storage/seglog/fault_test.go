@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // The disk fills up after each number of bytes of the segment or index, and after each number of
@@ -35,7 +36,7 @@ func TestAppendResumesAfterFullDisk(t *testing.T) {
 	for name, kind := range kinds {
 		failures := 0
 		for n := 0; n < 500; n += byteStride() {
-			disk := newDisk(t)
+			disk := vfstest.NewDisk(t, testDir)
 			injector := kind(n)
 			cfg := testConfig(errfs.Wrap(disk, injector))
 			cfg.SegmentEntries = 7
@@ -82,7 +83,7 @@ func TestFailedWriteIsNotResurrected(t *testing.T) {
 	m := newEntryGen(7)
 	failing := []Entry{m.batch(1, 50), m.batch(1, 50), m.batch(1, 50)}
 	other := newEntryGen(8).batch(1, 50)
-	disk := newDisk(t)
+	disk := vfstest.NewDisk(t, testDir)
 	size := 0
 	for _, e := range failing {
 		size += len(e.Data)
@@ -109,7 +110,7 @@ func TestFailedWriteIsNotResurrectedByCrash(t *testing.T) {
 	other := newEntryGen(8).batch(1, 50)
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 5))
-		disk := newDisk(t)
+		disk := vfstest.NewDisk(t, testDir)
 		cfg := testConfig(errfs.Wrap(disk, errfs.PathSuffix(logSuffix, errfs.On(errfs.OpWrite, errfs.OnIndex(1, errfs.ShortWrite(size, syscall.EIO))))))
 		l := create(t, cfg)
 		if err := l.Append(failing); !errors.Is(err, syscall.EIO) {
@@ -132,7 +133,7 @@ func TestRollTruncatesFailedWrite(t *testing.T) {
 	first, failing := m.batch(1, 50), m.batch(1, 50)
 	m.resumeAfter([]Entry{first})
 	other := m.batch(1, 5000)
-	disk := newDisk(t)
+	disk := vfstest.NewDisk(t, testDir)
 	cfg := testConfig(errfs.Wrap(disk, errfs.PathSuffix(logSuffix, errfs.On(errfs.OpWrite, errfs.OnIndex(2, errfs.ShortWrite(70, syscall.EIO))))))
 	l := create(t, cfg)
 	must(t, l.Append([]Entry{first}))
@@ -161,7 +162,7 @@ func TestAppendAfterFailedRollKeepsIndexesUnique(t *testing.T) {
 		first, big := m.batch(1, 50), m.batch(1, 5000)
 		m.resumeAfter([]Entry{first})
 		small, last := m.batch(1, 50), m.batch(1, 5000)
-		disk := newDisk(t)
+		disk := vfstest.NewDisk(t, testDir)
 		inject := false
 		injector := errfs.OnIndex(n, errfs.ENOSPC)
 		cfg := testConfig(errfs.Wrap(disk, injectorFunc(func(op errfs.Op) error {
@@ -197,7 +198,7 @@ func TestAppendAfterFailedRollKeepsIndexesUnique(t *testing.T) {
 // point.
 func TestFailedSyncIsPermanentUntilReopen(t *testing.T) {
 	m := newEntryGen(9)
-	disk := newDisk(t)
+	disk := vfstest.NewDisk(t, testDir)
 	cfg := testConfig(disk)
 	l := create(t, cfg)
 	entries := m.randomEntries(10, 100)
@@ -236,7 +237,7 @@ func TestFailedSyncInRollIsPermanent(t *testing.T) {
 		"directory":   errfs.On(errfs.OpSyncDir, errfs.OnIndex(1, errfs.EIO)),
 	} {
 		m := newEntryGen(9)
-		disk := newDisk(t)
+		disk := vfstest.NewDisk(t, testDir)
 		cfg := testConfig(errfs.Wrap(disk, injector))
 		cfg.SegmentEntries = 3
 		l := create(t, cfg)
@@ -264,7 +265,7 @@ func TestFailedSyncInRollIsPermanent(t *testing.T) {
 // batch or a *CorruptionError.
 func TestSearchInCorruptIndexNeverReturnsWrongBatch(t *testing.T) {
 	m := newEntryGen(13)
-	disk := newDisk(t)
+	disk := vfstest.NewDisk(t, testDir)
 	cfg := testConfig(disk)
 	cfg.SegmentBytes, cfg.SegmentEntries = 0, 1000
 	l := create(t, cfg)
@@ -322,7 +323,7 @@ func TestReadsFailAfterClose(t *testing.T) {
 
 // A full disk can leave an index with a hole, and must not make its intact segment unreadable.
 func TestIndexIsRebuiltInMemoryOnFullDisk(t *testing.T) {
-	m, disk := newEntryGen(7), newDisk(t)
+	m, disk := newEntryGen(7), vfstest.NewDisk(t, testDir)
 	entries := m.randomEntries(12, 40)
 	cfg := testConfig(disk)
 	cfg.SegmentEntries = 7

@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // sealedIndex is the index file of the second segment, which holds entries 10 to 17.
@@ -119,11 +120,11 @@ func FuzzSegment(f *testing.F) {
 		f.Add(changed, true)
 		f.Add(changed[:len(changed)-40], true)
 	}
-	empty := newDisk(f)
+	empty := vfstest.NewDisk(f, testDir)
 	f.Fuzz(func(t *testing.T, content []byte, sameBoot bool) {
 		cfg, disk := s.cfg, empty.KillClone()
 		cfg.FS = disk
-		writeFile(t, disk, filepath.Join(testDir, first+logSuffix), withValidChecksums(content))
+		vfstest.Write(t, disk, filepath.Join(testDir, first+logSuffix), withValidChecksums(content))
 		before := files(t, disk, testDir)
 		var visited []Entry
 		l, _, err := Open(cfg, OpenOptions{SameBoot: sameBoot, Visit: func(i raftid.Index, e Entry, h batch.Header) error {

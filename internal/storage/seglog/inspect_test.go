@@ -13,6 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // inspected returns the result of Inspect after checking that it changes nothing and agrees with
@@ -267,7 +268,7 @@ func TestInspectReportsMissingFiles(t *testing.T) {
 	if f := got.Findings[0]; len(got.Findings) != 1 || f.Index != 20 || got.Next != 25 {
 		t.Errorf("recovery point inside an entry: %+v", got.Findings)
 	}
-	empty := newDisk(t)
+	empty := vfstest.NewDisk(t, testDir)
 	got, err := Inspect(testConfig(empty), OpenOptions{})
 	if err != nil || len(got.Findings) != 1 || got.Findings[0].File != testDir {
 		t.Errorf("empty directory: %+v, %v", got, err)

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // keyed generates a keys frame and its batch, which has one record for three offsets.
@@ -51,7 +52,7 @@ func TestRollBehindKeysFrameWaitsForTheNextEntry(t *testing.T) {
 	for at := 1; at <= len(entries); at++ {
 		for _, before := range []string{"append", "crash", "truncation"} {
 			for _, step := range []int{1, len(entries)} {
-				disk := newDisk(t)
+				disk := vfstest.NewDisk(t, testDir)
 				l := create(t, testConfig(disk))
 				must(t, l.Append(entries[:at]))
 				switch before {
@@ -87,7 +88,7 @@ func TestNoLimitSeparatesKeysFrameFromItsBatch(t *testing.T) {
 	}
 	for _, cfg := range limits {
 		for _, step := range []int{1, 2, 3, len(entries)} {
-			cfg.FS, cfg.Dir, cfg.Identity = newDisk(t), testDir, testIdentity
+			cfg.FS, cfg.Dir, cfg.Identity = vfstest.NewDisk(t, testDir), testDir, testIdentity
 			l := create(t, cfg)
 			for some := range slices.Chunk(entries, step) {
 				must(t, l.Append(some))
@@ -110,7 +111,7 @@ func TestNoLimitSeparatesKeysFrameFromItsBatch(t *testing.T) {
 
 // The count includes the frames from before a restart, and not those that were truncated.
 func TestKeysFramesOfASegmentAreLimited(t *testing.T) {
-	m, cfg := newEntryGen(3), testConfig(newDisk(t))
+	m, cfg := newEntryGen(3), testConfig(vfstest.NewDisk(t, testDir))
 	cfg.SegmentKeyBytes = 3 * (frameHeaderSize + 24)
 	var entries []Entry
 	for range 4 {
@@ -135,7 +136,7 @@ func TestKeysFramesOfASegmentAreLimited(t *testing.T) {
 // A Raft loop appends to a buffer itself, and must not do the I/O of a roll.
 func TestPutOffRollBypassesTheBuffer(t *testing.T) {
 	entries := newEntryGen(4).keyed(24, 10)
-	l := create(t, testConfig(newDisk(t)))
+	l := create(t, testConfig(vfstest.NewDisk(t, testDir)))
 	must(t, l.Append(entries[:1]))
 	if _, err := l.Buffer(1 << 10); err != nil || !l.Buffers(entries[1:]) {
 		t.Fatalf("Buffer = %v; want a buffer that takes the batch", err)
@@ -150,7 +151,7 @@ func TestPutOffRollSurvivesAFullDisk(t *testing.T) {
 	entries := slices.Concat(m.keyed(24, 10), m.keyed(24, 10))
 	for n, reached := 0, true; reached; n++ {
 		armed, full := false, errfs.OnIndex(n, errfs.ShortWrite(7, syscall.ENOSPC))
-		l := create(t, testConfig(errfs.Wrap(newDisk(t), injectorFunc(func(op errfs.Op) error {
+		l := create(t, testConfig(errfs.Wrap(vfstest.NewDisk(t, testDir), injectorFunc(func(op errfs.Op) error {
 			if armed && (op.Kind == errfs.OpWrite || op.Kind == errfs.OpCreate) {
 				return full.Inject(op)
 			}
@@ -196,7 +197,7 @@ func TestFetchOfKeyedBatchesTakesFewReads(t *testing.T) {
 		{3000, 24, 100, 3}, {3, 24, smallBytes, 3}, {3, smallBytes, 100, 3},
 	} {
 		m, reads := newEntryGen(5), 0
-		l := create(t, Config{Dir: testDir, FS: errfs.Wrap(newDisk(t), beforeOp(func(op errfs.Op) {
+		l := create(t, Config{Dir: testDir, FS: errfs.Wrap(vfstest.NewDisk(t, testDir), beforeOp(func(op errfs.Op) {
 			if op.Kind == errfs.OpRead {
 				reads++
 			}

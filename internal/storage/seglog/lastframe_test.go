@@ -5,12 +5,13 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // Each frame is found at its own offset and at no other, also across segments and reads, and at the
 // end of the log.
 func TestLastFrameAtFindsTheFramesOfAnOffset(t *testing.T) {
-	l := create(t, testConfig(newDisk(t)))
+	l := create(t, testConfig(vfstest.NewDisk(t, testDir)))
 	defer l.Close()
 
 	gen := newEntryGen(1)

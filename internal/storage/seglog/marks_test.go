@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // flipEntry changes a byte of entry i that both its checksum and its index record cover. A second
@@ -21,11 +22,8 @@ func flipEntry(t *testing.T, disk vfs.FS, l *Log, i raftid.Index) {
 	t.Helper()
 	s, r, err := l.view().find(i)
 	must(t, err)
-	file, err := disk.Open(s.name)
-	must(t, err)
 	at := int64(r.position) + atMarker
-	_, err = file.WriteAt([]byte{readFile(t, disk, s.name)[at] ^ 0x40}, at)
-	must(t, errors.Join(err, file.Close()))
+	vfstest.Overwrite(t, disk, s.name, at, []byte{vfstest.Read(t, disk, s.name)[at] ^ 0x40})
 }
 
 func wantCorrupt(t *testing.T, l *Log, want ...raftid.Index) {
@@ -223,7 +221,7 @@ func TestInvalidMarkerMarksAllUnscannedSegments(t *testing.T) {
 // A read that spans an unreadable page returns the entries before it, and those after it can be
 // read too.
 func TestEntriesAroundUnreadablePageAreServed(t *testing.T) {
-	disk, m := newDisk(t), newEntryGen(1)
+	disk, m := vfstest.NewDisk(t, testDir), newEntryGen(1)
 	l := create(t, testConfig(disk))
 	l.SetSegmentBytes(1 << 20)
 	for range 10 {

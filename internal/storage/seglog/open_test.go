@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // storedLog is a closed log whose files a test modifies.
@@ -36,7 +37,7 @@ type storedLog struct {
 // newStoredLog creates a log of three segments with batches and frames.
 func newStoredLog(t testing.TB) *storedLog {
 	m := newEntryGen(11)
-	s := &storedLog{disk: newDisk(t)}
+	s := &storedLog{disk: vfstest.NewDisk(t, testDir)}
 	s.cfg = testConfig(s.disk)
 	s.cfg.SegmentEntries = 8
 	l := create(t, s.cfg)
@@ -75,7 +76,7 @@ func (s *storedLog) with(t testing.TB, name string, content []byte) *storedLog {
 	changed.disk = s.disk.KillClone()
 	changed.cfg.FS = changed.disk
 	if content != nil {
-		writeFile(t, changed.disk, filepath.Join(testDir, name), content)
+		vfstest.Write(t, changed.disk, filepath.Join(testDir, name), content)
 	} else {
 		must(t, changed.disk.Remove(filepath.Join(testDir, name)))
 	}
@@ -83,7 +84,7 @@ func (s *storedLog) with(t testing.TB, name string, content []byte) *storedLog {
 }
 
 func (s *storedLog) file(t testing.TB, name string) []byte {
-	return readFile(t, s.disk, filepath.Join(testDir, name))
+	return vfstest.Read(t, s.disk, filepath.Join(testDir, name))
 }
 
 // openFails checks that Open fails with an error of type E and changes nothing.
@@ -187,7 +188,7 @@ func TestOpenTruncatesTornTail(t *testing.T) {
 				}
 				if report.QuarantineFile != "" {
 					want := append(bytes.Clone(content[:size]), tail...)[s.points[complete].Position:]
-					if got := readFile(t, again.disk, report.QuarantineFile); !bytes.Equal(got, want) {
+					if got := vfstest.Read(t, again.disk, report.QuarantineFile); !bytes.Equal(got, want) {
 						t.Fatalf("%s: quarantine file has %d bytes, want %d", where, len(got), len(want))
 					}
 				}
@@ -220,7 +221,7 @@ func TestBadEntryIsCorruptionUnlessMachineCrashed(t *testing.T) {
 				if report.TruncatedBytes != int64(end-start) || (report.QuarantineFile == "") != longer {
 					t.Fatalf("%s: %+v", where, report)
 				}
-				if !longer && !bytes.Equal(readFile(t, unnamed.disk, report.QuarantineFile), changed[start:]) {
+				if !longer && !bytes.Equal(vfstest.Read(t, unnamed.disk, report.QuarantineFile), changed[start:]) {
 					t.Fatalf("%s: entry is not in the quarantine file", where)
 				}
 			}
@@ -229,7 +230,7 @@ func TestBadEntryIsCorruptionUnlessMachineCrashed(t *testing.T) {
 				t.Fatalf("%s: %v", where, err)
 			}
 			report := holed.opens(t, 16+k, OpenOptions{RecoveryPoint: s.points[k]})
-			if got := readFile(t, holed.disk, report.QuarantineFile); !bytes.Equal(got, changed[start:]) {
+			if got := vfstest.Read(t, holed.disk, report.QuarantineFile); !bytes.Equal(got, changed[start:]) {
 				t.Fatalf("%s: quarantine file has %d bytes, want %d", where, len(got), len(changed)-start)
 			}
 			if got := holed.file(t, name); !bytes.Equal(got, content[:start]) {
@@ -300,7 +301,7 @@ func TestQuarantineFilesAreNeverOverwritten(t *testing.T) {
 		kept = append(kept, s.opens(t, 18, OpenOptions{RecoveryPoint: s.points[2]}).QuarantineFile)
 	}
 	for i, name := range kept {
-		if got := readFile(t, s.disk, name); !bytes.Equal(got, []byte{byte(i), 2, 3}) {
+		if got := vfstest.Read(t, s.disk, name); !bytes.Equal(got, []byte{byte(i), 2, 3}) {
 			t.Errorf("%s = %x, want the tail that was truncated then", name, got)
 		}
 	}
@@ -325,7 +326,7 @@ func TestFailedQuarantineLeavesLogUntouched(t *testing.T) {
 		}
 	}
 	report := bad.opens(t, 18, OpenOptions{RecoveryPoint: s.points[1]})
-	if got := readFile(t, bad.disk, report.QuarantineFile); !bytes.Equal(got, content[s.points[2].Position:]) {
+	if got := vfstest.Read(t, bad.disk, report.QuarantineFile); !bytes.Equal(got, content[s.points[2].Position:]) {
 		t.Fatalf("quarantine file has %d bytes, want the whole tail", len(got))
 	}
 }
@@ -623,7 +624,7 @@ func TestOpenIgnoresUnrelatedFilesAndRejectsBadNames(t *testing.T) {
 	if _, ok := files(t, orphan.disk, testDir)["00000000000000000001.idx"]; ok {
 		t.Error("orphaned index file was not removed")
 	}
-	empty := newDisk(t)
+	empty := vfstest.NewDisk(t, testDir)
 	openFails[*CorruptionError](t, &storedLog{cfg: testConfig(empty), disk: empty}, OpenOptions{})
 }
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // fewInodes is a disk that can create only a number of further files.
@@ -37,7 +38,7 @@ func TestSoftLimitsLetAppendContinueWithoutInodes(t *testing.T) {
 	for free := range int64(2) {
 		for _, soft := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%d inodes, soft limits %t", free, soft), func(t *testing.T) {
-				disk := &fewInodes{FS: newDisk(t), free: 2}
+				disk := &fewInodes{FS: vfstest.NewDisk(t, testDir), free: 2}
 				cfg := testConfig(disk)
 				cfg.SegmentEntries = 5
 				cfg.AlignedFrom = 2

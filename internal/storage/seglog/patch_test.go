@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // logCopy is one replica's open log, and the content that its segments should have.
@@ -30,7 +31,7 @@ type logCopy struct {
 
 func newCopy(t *testing.T, entries []Entry, perSegment int) *logCopy {
 	t.Helper()
-	c := &logCopy{t: t, disk: newDisk(t)}
+	c := &logCopy{t: t, disk: vfstest.NewDisk(t, testDir)}
 	c.Log = create(t, Config{FS: c.disk, Dir: testDir, Identity: testIdentity, SegmentEntries: perSegment})
 	must(t, c.Append(entries))
 	must(t, c.Sync())

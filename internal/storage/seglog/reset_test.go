@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // The log is reset to an index before, inside and after its entries, and then appended to.
@@ -104,7 +105,7 @@ func TestFailedResetCanBeRetried(t *testing.T) {
 func TestEntriesReturnsRunsWithinLimit(t *testing.T) {
 	m := newEntryGen(21)
 	entries := m.randomEntries(700, 90)
-	cfg := testConfig(newDisk(t))
+	cfg := testConfig(vfstest.NewDisk(t, testDir))
 	cfg.SegmentBytes, cfg.SegmentEntries = 40_000, 300
 	l := create(t, cfg)
 	must(t, l.Append(entries))

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"io"
 	"io/fs"
 	"math/rand/v2"
 	"path/filepath"
@@ -17,7 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 var testIdentity = Identity{
@@ -126,13 +125,6 @@ func testConfig(f vfs.FS) Config {
 	return Config{FS: f, Dir: testDir, Identity: testIdentity, SegmentBytes: 4096, SegmentEntries: 20}
 }
 
-func newDisk(t testing.TB) *memfs.FS {
-	f := memfs.New()
-	must(t, f.MkdirAll(testDir))
-	must(t, f.SyncDir("/"))
-	return f
-}
-
 func create(t testing.TB, cfg Config) *Log {
 	t.Helper()
 	l, err := Create(cfg, 2, 1, 0)
@@ -191,38 +183,9 @@ func files(t testing.TB, f vfs.FS, dir string) map[string]string {
 	must(t, err)
 	all := map[string]string{}
 	for _, name := range names {
-		all[name] = string(readFile(t, f, filepath.Join(dir, name)))
+		all[name] = string(vfstest.Read(t, f, filepath.Join(dir, name)))
 	}
 	return all
-}
-
-func readFile(t testing.TB, f vfs.FS, name string) []byte {
-	t.Helper()
-	file, err := f.Open(name)
-	must(t, err)
-	defer file.Close()
-	size, err := file.Size()
-	must(t, err)
-	b := make([]byte, size)
-	if _, err := file.ReadAt(b, 0); err != io.EOF {
-		must(t, err)
-	}
-	return b
-}
-
-// writeFile durably creates or replaces a file.
-func writeFile(t testing.TB, f vfs.FS, name string, b []byte) {
-	t.Helper()
-	if err := f.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		t.Fatal(err)
-	}
-	file, err := f.Create(name)
-	must(t, err)
-	_, err = file.WriteAt(b, 0)
-	must(t, err)
-	must(t, file.SyncData())
-	must(t, file.Close())
-	must(t, f.SyncDir(filepath.Dir(name)))
 }
 
 // check compares a log with the expected entries, using every read method.
@@ -385,7 +348,7 @@ func TestRoundTrip(t *testing.T) {
 	for seed := range uint64(10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			m := newEntryGen(seed)
-			cfg := testConfig(newDisk(t))
+			cfg := testConfig(vfstest.NewDisk(t, testDir))
 			l := create(t, cfg)
 			var entries []Entry
 			for range 12 {
@@ -418,7 +381,7 @@ func checkSizes(t *testing.T, cfg Config) {
 		if filepath.Ext(name) != logSuffix {
 			continue
 		}
-		idx := readFile(t, cfg.FS, filepath.Join(testDir, name[:nameDigits]+indexSuffix))
+		idx := vfstest.Read(t, cfg.FS, filepath.Join(testDir, name[:nameDigits]+indexSuffix))
 		n := len(idx) / recordSize
 		if n > cfg.SegmentEntries || int64(len(content)) > cfg.SegmentBytes && n > 1 {
 			t.Fatalf("segment %s exceeds its limits: %d bytes, %d entries", name, len(content), n)
@@ -428,7 +391,7 @@ func checkSizes(t *testing.T, cfg Config) {
 
 func TestOversizedEntryGetsOwnSegment(t *testing.T) {
 	m := newEntryGen(1)
-	cfg := testConfig(newDisk(t))
+	cfg := testConfig(vfstest.NewDisk(t, testDir))
 	l := create(t, cfg)
 	entries := []Entry{m.batch(1, 10), m.batch(1, 3*windowBytes), m.batch(1, 10), m.frame(KindCommand, 10000), m.frame(KindClock, 8)}
 	must(t, l.Append(entries))
@@ -444,7 +407,7 @@ func TestOversizedEntryGetsOwnSegment(t *testing.T) {
 func TestVeryLargeEntryIsVerifiedInChunks(t *testing.T) {
 	m := newEntryGen(1)
 	entries := []Entry{m.batch(1, maxUnverifiedBytes+1), m.frame(KindCommand, maxUnverifiedBytes+1), m.batch(1, 10)}
-	disk := newDisk(t)
+	disk := vfstest.NewDisk(t, testDir)
 	cfg := testConfig(disk)
 	cfg.SegmentBytes = 1 << 30
 	l := create(t, cfg)
@@ -457,9 +420,9 @@ func TestVeryLargeEntryIsVerifiedInChunks(t *testing.T) {
 	for k, r := range records[:2] {
 		for _, at := range []uint32{16, 5000, r.length - 1} {
 			clone := disk.KillClone()
-			b := readFile(t, clone, name)
+			b := vfstest.Read(t, clone, name)
 			b[r.position+at] ^= 1
-			writeFile(t, clone, name, b)
+			vfstest.Write(t, clone, name, b)
 			l, _ = open(t, testConfig(clone), OpenOptions{})
 			if got := all(t, l); len(got) != k {
 				t.Fatalf("entry %d corrupt at byte %d: recovered %d entries, want only those before it", k, at, len(got))
@@ -472,7 +435,7 @@ func TestVeryLargeEntryIsVerifiedInChunks(t *testing.T) {
 func TestSegmentFillsToExactLimit(t *testing.T) {
 	for _, missing := range []int{0, 1} {
 		m := newEntryGen(1)
-		cfg := testConfig(newDisk(t))
+		cfg := testConfig(vfstest.NewDisk(t, testDir))
 		entries := []Entry{m.batch(1, 100), m.frame(KindClock, 8), m.batch(1, 100)}
 		cfg.SegmentBytes = headerSize + 2*(batch.HeaderSize+100) + frameHeaderSize + 8 - int64(missing)
 		l := create(t, cfg)
@@ -488,7 +451,7 @@ func TestSegmentFillsToExactLimit(t *testing.T) {
 func TestAlignedSegmentsBeginAtFixedIndexes(t *testing.T) {
 	for before := 1; before < 14; before++ {
 		m := newEntryGen(1)
-		cfg := testConfig(newDisk(t))
+		cfg := testConfig(vfstest.NewDisk(t, testDir))
 		cfg.SegmentEntries = 5
 		cfg.AlignedFrom = 2
 		l := create(t, cfg)
@@ -515,7 +478,7 @@ func TestAlignedSegmentsBeginAtFixedIndexes(t *testing.T) {
 // A batch starts a new range even if its position equals the end of the previous segment's range.
 func TestRangesDoNotSpanSegments(t *testing.T) {
 	m := newEntryGen(1)
-	cfg := testConfig(newDisk(t))
+	cfg := testConfig(vfstest.NewDisk(t, testDir))
 	cfg.SegmentEntries = 2
 	l := create(t, cfg)
 	entries := []Entry{m.frame(KindClock, 8), m.batch(1, 100), m.frame(KindCommand, 8+batch.HeaderSize+100), m.batch(1, 10)}
@@ -529,7 +492,7 @@ func TestRangesDoNotSpanSegments(t *testing.T) {
 // The metadata group's log has no batches.
 func TestFramesDoNotAdvanceOffsets(t *testing.T) {
 	m := newEntryGen(1)
-	cfg := testConfig(newDisk(t))
+	cfg := testConfig(vfstest.NewDisk(t, testDir))
 	l := create(t, cfg)
 	var entries []Entry
 	for range 50 {
@@ -541,8 +504,8 @@ func TestFramesDoNotAdvanceOffsets(t *testing.T) {
 
 func TestCreateRejectsExistingLog(t *testing.T) {
 	for _, name := range []string{"00000000000000000002.log", "00000000000000000009.idx"} {
-		cfg := testConfig(newDisk(t))
-		writeFile(t, cfg.FS, filepath.Join(testDir, name), nil)
+		cfg := testConfig(vfstest.NewDisk(t, testDir))
+		vfstest.Write(t, cfg.FS, filepath.Join(testDir, name), nil)
 		if _, err := Create(cfg, 2, 1, 0); !errors.Is(err, fs.ErrExist) {
 			t.Errorf("Create with %s present = %v, want fs.ErrExist", name, err)
 		}
@@ -555,7 +518,7 @@ func TestConfigLimitsAndDefaults(t *testing.T) {
 		func(c *Config) { c.SegmentBytes = 1 << 32 },
 		func(c *Config) { c.SegmentEntries = -1 },
 	} {
-		cfg := testConfig(newDisk(t))
+		cfg := testConfig(vfstest.NewDisk(t, testDir))
 		change(&cfg)
 		if _, err := Create(cfg, 2, 1, 0); err == nil {
 			t.Errorf("Create accepted %+v", cfg)
@@ -597,7 +560,7 @@ func TestAppendPanicsOnInvalidEntries(t *testing.T) {
 		"unknown kind":    {{Kind: 99, Version: 1, Term: 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := testConfig(newDisk(t))
+			cfg := testConfig(vfstest.NewDisk(t, testDir))
 			l := create(t, cfg)
 			before := files(t, cfg.FS, testDir)
 			defer func() {
@@ -612,7 +575,7 @@ func TestAppendPanicsOnInvalidEntries(t *testing.T) {
 
 func TestAppendDoesNotRetainEntries(t *testing.T) {
 	m := newEntryGen(3)
-	l := create(t, testConfig(newDisk(t)))
+	l := create(t, testConfig(vfstest.NewDisk(t, testDir)))
 	entries := m.randomEntries(100, 300)
 	var kept []Entry
 	for _, e := range entries {

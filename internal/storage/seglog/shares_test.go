@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // shareFrameBytes is about the payload of a frame that accepts one range and delivers another.
@@ -31,7 +32,7 @@ func (m *entryGen) shared(batches, batchSize, frames int) (entries []Entry) {
 // countedLog returns a log with the entries, and the number of its reads from now on.
 func countedLog(t *testing.T, entries []Entry, perSegment int) (*Log, *int) {
 	reads := new(int)
-	disk := errfs.Wrap(newDisk(t), beforeOp(func(op errfs.Op) {
+	disk := errfs.Wrap(vfstest.NewDisk(t, testDir), beforeOp(func(op errfs.Op) {
 		if op.Kind == errfs.OpRead {
 			*reads++
 		}

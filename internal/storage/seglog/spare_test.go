@@ -8,6 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // preallocatingFS allocates space beyond the end of each file that is written, as XFS does.
@@ -45,7 +46,7 @@ func spareBytes(t *testing.T, disk *memfs.FS, l *Log) int64 {
 	for _, s := range segments[:len(segments)-1] {
 		for _, suffix := range []string{logSuffix, indexSuffix} {
 			name := segmentName(testDir, s.First, suffix)
-			needed += (int64(len(readFile(t, disk, name))) + pageBytes - 1) / pageBytes * pageBytes
+			needed += (int64(len(vfstest.Read(t, disk, name))) + pageBytes - 1) / pageBytes * pageBytes
 			must(t, disk.Remove(name))
 		}
 	}
@@ -104,7 +105,7 @@ func TestSealedSegmentsKeepNoSpareSpace(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			disk := newDisk(t)
+			disk := vfstest.NewDisk(t, testDir)
 			gen := newEntryGen(1)
 			l := create(t, spareConfig(preallocatingFS{disk}))
 			appendSmallThenLarge(t, l, gen)
@@ -119,7 +120,7 @@ func TestSealedSegmentsKeepNoSpareSpace(t *testing.T) {
 // A roll whose truncations fail leaves the same files as a crash that undoes them.
 func TestOpenFreesSpareSpaceOfSealedSegmentsOnce(t *testing.T) {
 	for _, scanned := range []bool{true, false} {
-		disk := newDisk(t)
+		disk := vfstest.NewDisk(t, testDir)
 		gen := newEntryGen(2)
 		l := create(t, spareConfig(errfs.Wrap(preallocatingFS{disk}, errfs.On(errfs.OpTruncate, errfs.EIO))))
 		for range 3 {

@@ -6,13 +6,14 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // The results match through appends, truncations and retention.
 func TestEndOfTermMatchesLinearSearch(t *testing.T) {
 	for seed := range uint64(60) {
 		rng := rand.New(rand.NewPCG(seed, 7))
-		l, m := create(t, testConfig(newDisk(t))), newEntryGen(seed)
+		l, m := create(t, testConfig(vfstest.NewDisk(t, testDir))), newEntryGen(seed)
 		var entries []Entry // the whole log, from index 2
 		for range 25 {
 			switch rng.IntN(5) {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/testutil/crashtest"
 )
 
 // firstSection is the data of section 1 in compactedSnapshot.
@@ -99,6 +100,6 @@ func TestUnreadableSectionsAreNotEncoded(t *testing.T) {
 	} {
 		snap := compactedSnapshot()
 		snap.Sections = sections
-		wantPanic(t, name, func() { snap.AppendTo(nil) })
+		crashtest.WantBug(t, name, func() { snap.AppendTo(nil) })
 	}
 }

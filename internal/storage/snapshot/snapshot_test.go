@@ -16,6 +16,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/crashtest"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 func testSnapshots() []Snapshot {
@@ -50,7 +52,7 @@ func TestSnapshotGoldenBytes(t *testing.T) {
 }
 
 func TestSnapshotRoundTrip(t *testing.T) {
-	mem := newFS(t)
+	mem := vfstest.NewDisk(t, testDir)
 	var want []raftid.Index
 	for _, snap := range testSnapshots() {
 		prefix := []byte("before")
@@ -136,7 +138,7 @@ func TestInvalidSnapshotWithValidCRCIsRejected(t *testing.T) {
 	} {
 		snap := good
 		change(&snap)
-		wantPanic(t, name, func() { snap.AppendTo(nil) })
+		crashtest.WantBug(t, name, func() { snap.AppendTo(nil) })
 	}
 	for name, change := range map[string]func([]byte){
 		"metadata kind": func(b []byte) { b[18] = 2 },
@@ -176,7 +178,7 @@ func sealSnapshot(b []byte) []byte {
 }
 
 func TestReadSnapshotRejectsWrongFileName(t *testing.T) {
-	mem := newFS(t)
+	mem := vfstest.NewDisk(t, testDir)
 	must(t, Write(mem, testDir, testSnapshots()[0]))
 	other := Path(testDir, 8)
 	must(t, mem.Rename(Path(testDir, 1), other))
@@ -192,7 +194,7 @@ func TestWriteSnapshotIsAtomicAtEveryCrash(t *testing.T) {
 	older := testSnapshots()[0]
 	newer := older
 	newer.Body = bytes.Repeat([]byte("new"), 5000)
-	mem := newFS(t)
+	mem := vfstest.NewDisk(t, testDir)
 	must(t, Write(mem, testDir, older))
 	rng := rand.New(rand.NewPCG(1, 1))
 	crashes := 0
@@ -223,7 +225,7 @@ func TestSnapshotIOCanBeRetriedAfterEveryError(t *testing.T) {
 	snap := testSnapshots()[0]
 	for _, failure := range []errfs.Injector{errfs.EIO, errfs.ShortWrite(30, syscall.ENOSPC)} {
 		for n := 0; ; n++ {
-			mem := newFS(t)
+			mem := vfstest.NewDisk(t, testDir)
 			injector := errfs.OnIndex(n, failure)
 			faulty := errfs.Wrap(mem, injector)
 			err := Write(faulty, testDir, snap)

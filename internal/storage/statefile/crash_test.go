@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 var stateSeeds = flag.Int("state.seeds", testsize.Pick(3, 8),
@@ -202,16 +203,7 @@ func stateBytes(t *testing.T, mem *memfs.FS) []byte {
 	t.Helper()
 	names, err := mem.List(stateDir)
 	must(t, err)
-	f, err := mem.Open(stateDir + "/" + names[len(names)-2]) // the last is the sync mark
-	must(t, err)
-	size, err := f.Size()
-	must(t, err)
-	b := make([]byte, size)
-	if n, err := f.ReadAt(b, 0); n < len(b) {
-		t.Fatal(err)
-	}
-	must(t, f.Close())
-	return b
+	return vfstest.Read(t, mem, stateDir+"/"+names[len(names)-2]) // the last is the sync mark
 }
 
 // hook is an injector that is called before each operation and injects nothing.
@@ -224,7 +216,7 @@ func (h hook) String() string           { return "hook" }
 func TestStateSurvivesEveryCrash(t *testing.T) {
 	for seed := range uint64(*stateSeeds) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			mem := newStateFS(t)
+			mem := vfstest.NewDisk(t, stateDir)
 			c := newStateScript(seed)
 			crashCheck := func(errfs.Op) {
 				if c.synced == 0 { // the group that checkCrash uses may not exist yet
@@ -249,7 +241,7 @@ func TestStateSurvivesEveryCrash(t *testing.T) {
 
 // A crash during Create leaves no state file or a complete one.
 func TestCreateStateIsAtomic(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	rng := rand.New(rand.NewPCG(1, 1))
 	crashes := 0
 	crashCheck := func(errfs.Op) {
@@ -282,7 +274,7 @@ func TestCreateStateIsAtomic(t *testing.T) {
 
 // The file reaches its rewrite size, and the machine crashes before each operation of the rewrite.
 func TestStateRewriteSurvivesEveryCrash(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	c := newStateScript(1)
 	armed, checked := false, 0
 	crashCheck := func(op errfs.Op) {
@@ -348,7 +340,7 @@ func TestStateSurvivesEveryError(t *testing.T) {
 
 func stateUntilError(t *testing.T, injector *errfs.Index) {
 	t.Helper()
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	faulty := errfs.Wrap(mem, injector)
 	c := newStateScript(3)
 	err := func() (err error) {
@@ -400,7 +392,7 @@ func stateUntilError(t *testing.T, injector *errfs.Index) {
 // truncates: the last write, or after a machine crash the writes that no later record proves
 // durable.
 func TestFlippedByteNeverYieldsUnwrittenState(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	c := newStateScript(5)
 	c.state = createState(t, mem)
 	for range 25 {
@@ -415,8 +407,8 @@ func TestFlippedByteNeverYieldsUnwrittenState(t *testing.T) {
 			for _, mask := range []byte{0x01, 0x80, 0xff} {
 				flipped := slices.Clone(content)
 				flipped[i] ^= mask
-				clone := newStateFS(t)
-				writeStateFile(t, clone, flipped)
+				clone := vfstest.NewDisk(t, stateDir)
+				vfstest.Write(t, clone, stateDir+"/"+stateName(1), flipped)
 				s, report, err := Open(clone, stateDir, boot)
 				if _, corrupt := errors.AsType[*CorruptionError](err); corrupt {
 					outcomes["corrupt"]++
@@ -445,7 +437,7 @@ func TestFlippedByteNeverYieldsUnwrittenState(t *testing.T) {
 // A rewritten file is durable before it gets its name, and its records say so, with or without a
 // machine crash.
 func TestFlippedByteInRewrittenFileIsNeverTornTail(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	s := createState(t, mem)
 	for g := range raftid.Group(5) {
 		must(t, s.CreateReplica(g, 70, 1))
@@ -457,8 +449,8 @@ func TestFlippedByteInRewrittenFileIsNeverTornTail(t *testing.T) {
 	for i := range content {
 		flipped := slices.Clone(content)
 		flipped[i] ^= 0x10
-		clone := newStateFS(t)
-		writeStateFile(t, clone, flipped)
+		clone := vfstest.NewDisk(t, stateDir)
+		vfstest.Write(t, clone, stateDir+"/"+stateName(1), flipped)
 		s, report, err := Open(clone, stateDir, boot2)
 		if _, corrupt := errors.AsType[*CorruptionError](err); corrupt {
 			continue
@@ -488,7 +480,7 @@ func (c *stateScript) provenBy(t *testing.T, content []byte) int {
 }
 
 func FuzzOpenState(f *testing.F) {
-	mem := newStateFS(f)
+	mem := vfstest.NewDisk(f, stateDir)
 	s := createState(f, mem)
 	must(f, s.CreateReplica(1, 70, 1))
 	_, err := s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: 3, Segment: 2})
@@ -503,13 +495,13 @@ func FuzzOpenState(f *testing.F) {
 	must(f, s.appendAndSync(layoutRecord(1, 2)))
 	s.VoidWALRecords(1, 5)
 	must(f, s.appendAndSync())
-	f.Add([]byte(filesOf(f, mem, stateDir)[stateName(1)]), true)
+	f.Add([]byte(vfstest.ReadDir(f, mem, stateDir)[stateName(1)]), true)
 	f.Fuzz(func(t *testing.T, b []byte, repair bool) {
 		if repair {
 			b = repairCRCs(b)
 		}
-		mem := newStateFS(t)
-		writeStateFile(t, mem, b)
+		mem := vfstest.NewDisk(t, stateDir)
+		vfstest.Write(t, mem, stateDir+"/"+stateName(1), b)
 		for _, boot := range [][16]byte{boot1, boot2} {
 			s, _, err := Open(mem.KillClone(), stateDir, boot)
 			if err != nil {
@@ -583,7 +575,7 @@ func (f *slowSyncFile) SyncData() error {
 // While one flusher's fdatasync runs, thirty others write and wait. One more fdatasync serves them
 // all.
 func TestConcurrentSyncsShareOneFsync(t *testing.T) {
-	fsys := &slowSyncFS{FS: newStateFS(t), started: make(chan struct{}, 100), release: make(chan struct{}, 100)}
+	fsys := &slowSyncFS{FS: vfstest.NewDisk(t, stateDir), started: make(chan struct{}, 100), release: make(chan struct{}, 100)}
 	fsys.release <- struct{}{}
 	s := createState(t, fsys)
 	<-fsys.started
@@ -625,7 +617,7 @@ func TestConcurrentSyncsShareOneFsync(t *testing.T) {
 
 // The file reaches its rewrite size during a sync. The next sync replaces it.
 func TestRewriteWaitsForRunningSync(t *testing.T) {
-	fsys := &slowSyncFS{FS: newStateFS(t), started: make(chan struct{}, 100), release: make(chan struct{}, 100)}
+	fsys := &slowSyncFS{FS: vfstest.NewDisk(t, stateDir), started: make(chan struct{}, 100), release: make(chan struct{}, 100)}
 	for range 2 {
 		fsys.release <- struct{}{}
 	}
@@ -663,7 +655,7 @@ func TestRewriteWaitsForRunningSync(t *testing.T) {
 
 // Many goroutines vote, set recovery points and read across several rewrites.
 func TestSyncedVotesSurviveConcurrentRewrites(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	s := createState(t, mem)
 	const workers, rounds = 8, 500
 	var done sync.WaitGroup
@@ -703,7 +695,7 @@ func TestSyncedVotesSurviveConcurrentRewrites(t *testing.T) {
 }
 
 func BenchmarkSetVote(b *testing.B) {
-	s := createState(b, newStateFS(b))
+	s := createState(b, vfstest.NewDisk(b, stateDir))
 	must(b, s.CreateReplica(1, 70, 1))
 	b.ReportAllocs()
 	for term := uint64(2); b.Loop(); term++ {
@@ -714,7 +706,7 @@ func BenchmarkSetVote(b *testing.B) {
 }
 
 func BenchmarkOpenState(b *testing.B) {
-	mem := newStateFS(b)
+	mem := vfstest.NewDisk(b, stateDir)
 	s := createState(b, mem)
 	for g := range raftid.Group(10_000) {
 		must(b, s.CreateReplica(g, 70, 1))

@@ -16,6 +16,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/storage/wal"
+	"github.com/oncemq/oncemq/internal/testutil/crashtest"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 const stateDir = "/data"
@@ -25,14 +27,6 @@ var (
 	boot1    = [16]byte{0xb1}
 	boot2    = [16]byte{0xb2}
 )
-
-func newStateFS(t testing.TB) *memfs.FS {
-	t.Helper()
-	mem := memfs.New()
-	must(t, mem.MkdirAll(stateDir))
-	must(t, mem.SyncDir("/"))
-	return mem
-}
 
 func createState(t testing.TB, fsys vfs.FS) *File {
 	t.Helper()
@@ -63,18 +57,6 @@ func synced(t testing.TB, s *File) func(Position, error) {
 	}
 }
 
-// wantPanic checks that f panics with a failed invariant.
-func wantPanic(t *testing.T, name string, f func()) {
-	t.Helper()
-	defer func() {
-		t.Helper()
-		if text := fmt.Sprint(recover()); !strings.HasPrefix(text, "BUG: ") {
-			t.Errorf("%s: recovered %s, want a BUG panic", name, text)
-		}
-	}()
-	f()
-}
-
 func wantGroup(t testing.TB, s *File, g raftid.Group, want GroupState) {
 	t.Helper()
 	if got, ok := s.Group(g); !ok || got != want {
@@ -83,7 +65,7 @@ func wantGroup(t testing.TB, s *File, g raftid.Group, want GroupState) {
 }
 
 func TestStateRoundTrip(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	if _, _, err := Open(mem, stateDir, boot1); !errors.Is(err, ErrNotExist) {
 		t.Fatalf("empty directory: err = %v, want ErrNotExist", err)
 	}
@@ -126,7 +108,7 @@ func TestStateRoundTrip(t *testing.T) {
 }
 
 func TestStateNeverRegresses(t *testing.T) {
-	s := createState(t, newStateFS(t))
+	s := createState(t, vfstest.NewDisk(t, stateDir))
 	must(t, s.CreateReplica(1, 70, 1))
 	synced(t, s)(s.SetVote(1, 5, 70))
 	synced(t, s)(s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: 10, Segment: 2, Position: 3}))
@@ -142,24 +124,24 @@ func TestStateNeverRegresses(t *testing.T) {
 		t.Fatalf("redundant records wrote %d bytes, want 0", s.end-end)
 	}
 
-	wantPanic(t, "older term", func() { _, _ = s.SetVote(1, 4, 0) })
-	s = createState(t, newStateFS(t))
+	crashtest.WantBug(t, "older term", func() { _, _ = s.SetVote(1, 4, 0) })
+	s = createState(t, vfstest.NewDisk(t, stateDir))
 	must(t, s.CreateReplica(1, 70, 1))
 	synced(t, s)(s.SetVote(1, 5, 70))
-	wantPanic(t, "other vote", func() { _, _ = s.SetVote(1, 5, 71) })
-	wantPanic(t, "vote without a replica", func() { _, _ = createState(t, newStateFS(t)).SetVote(1, 5, 71) })
-	wantPanic(t, "second CreateReplica", func() {
-		s := createState(t, newStateFS(t))
+	crashtest.WantBug(t, "other vote", func() { _, _ = s.SetVote(1, 5, 71) })
+	crashtest.WantBug(t, "vote without a replica", func() { _, _ = createState(t, vfstest.NewDisk(t, stateDir)).SetVote(1, 5, 71) })
+	crashtest.WantBug(t, "second CreateReplica", func() {
+		s := createState(t, vfstest.NewDisk(t, stateDir))
 		must(t, s.CreateReplica(1, 70, 1))
 		_ = s.CreateReplica(1, 71, 1)
 	})
-	wantPanic(t, "sync beyond the end", func() { _ = createState(t, newStateFS(t)).Sync(1000) })
+	crashtest.WantBug(t, "sync beyond the end", func() { _ = createState(t, vfstest.NewDisk(t, stateDir)).Sync(1000) })
 }
 
 // The machine boots, and the process crashes while recovering its logs. The next process must still
 // treat the remaining logs as written before a machine crash.
 func TestSameBootOnlyAfterRecovery(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))
 
@@ -182,7 +164,7 @@ func TestSameBootOnlyAfterRecovery(t *testing.T) {
 // The replica record survives a crash but the vote after it does not. The creation was never
 // acknowledged.
 func TestReplicaWithoutVoteIsNotCreated(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	s := createState(t, mem)
 	end := s.end
 	must(t, s.CreateReplica(1, 70, 1))
@@ -218,7 +200,7 @@ func truncateStateFile(t testing.TB, mem *memfs.FS, size int64) {
 func TestLostPageIsCorruptionUnlessUnsyncedAtCrash(t *testing.T) {
 	const pages = 3
 	fill := func(t *testing.T, syncEach bool) (*memfs.FS, int64) {
-		mem := newStateFS(t)
+		mem := vfstest.NewDisk(t, stateDir)
 		s := createState(t, mem)
 		must(t, s.CreateReplica(1, 70, 1))
 		end := s.end
@@ -262,7 +244,7 @@ func TestLostPageIsCorruptionUnlessUnsyncedAtCrash(t *testing.T) {
 // fdatasync fails and the process exits, but the page cache still shows the vote to the next
 // process. Once that process has opened the file, the vote must survive a machine crash.
 func TestVoteIsDurableAfterFailedSyncAndReopen(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))
 	pos, err := s.SetVote(1, 2, 70)
@@ -290,7 +272,7 @@ func TestVoteIsDurableAfterFailedSyncAndReopen(t *testing.T) {
 }
 
 func TestFailedStateWriteIsPermanent(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))
 	must(t, s.Close())
@@ -340,7 +322,7 @@ func TestOpenStateRejectsNewerFormat(t *testing.T) {
 		{name: "unknown intent", records: []stateRecord{node, replica, vote, {recordType: recordIntent, group: 1, intent: 7, index: 5}}, rejected: true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			mem := newStateFS(t)
+			mem := vfstest.NewDisk(t, stateDir)
 			writeRecords(t, mem, test.records)
 			s, _, err := Open(mem, stateDir, boot1)
 			newer, isNewer := errors.AsType[*seglog.NewerFormatError](err)
@@ -369,17 +351,7 @@ func writeRecords(t testing.TB, mem *memfs.FS, records []stateRecord) {
 		at.sequence++
 		b, at.previous = appendRecord(b, at, r)
 	}
-	writeStateFile(t, mem, b)
-}
-
-func writeStateFile(t testing.TB, mem *memfs.FS, b []byte) {
-	t.Helper()
-	f, err := mem.Create(stateDir + "/" + stateName(1))
-	must(t, err)
-	must(t, f.WriteVAt([][]byte{b}, 0))
-	must(t, f.SyncData())
-	must(t, f.Close())
-	must(t, mem.SyncDir(stateDir))
+	vfstest.Write(t, mem, stateDir+"/"+stateName(1), b)
 }
 
 func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
@@ -431,7 +403,7 @@ func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
 		{name: "done without an intent", records: []stateRecord{node, replica, vote(1, 0), {recordType: recordDone, group: 1, intentSequence: 2}}, good: false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			mem := newStateFS(t)
+			mem := vfstest.NewDisk(t, stateDir)
 			writeRecords(t, mem, test.records)
 			_, _, err := Open(mem, stateDir, boot1)
 			corruption, isCorruption := errors.AsType[*CorruptionError](err)
@@ -469,8 +441,8 @@ func TestRecordOutsideChainIsTruncated(t *testing.T) {
 			}
 			at = link{sequence: test.sequence, previous: at.previous + uint32(test.corrupted)}
 			b, _ = appendRecord(b, at, stateRecord{recordType: recordVote, group: 1, term: 2})
-			mem := newStateFS(t)
-			writeStateFile(t, mem, b)
+			mem := vfstest.NewDisk(t, stateDir)
+			vfstest.Write(t, mem, stateDir+"/"+stateName(1), b)
 			s, report := openState(t, mem, boot2)
 			want := GroupState{Replica: 70, Live: true, Term: 1}
 			if test.name == "intact chain" {
@@ -485,7 +457,7 @@ func TestRecordOutsideChainIsTruncated(t *testing.T) {
 
 // Leftovers of an interrupted rewrite are removed, and unrelated files stay.
 func TestOpenStateRemovesLeftovers(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))
 	s.rewrite()
@@ -516,7 +488,7 @@ func TestStateRecordGoldenBytes(t *testing.T) {
 }
 
 func TestManifestGenerationLastsAsLongAsItsReplica(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	s := createState(t, mem)
 	must(t, s.CreateReplica(4, 70, 1))
 	must(t, s.RecordManifest(4, 70, 5))
@@ -541,7 +513,7 @@ func TestManifestGenerationLastsAsLongAsItsReplica(t *testing.T) {
 
 // A rewrite keeps pending intents under new sequences, and they can still be finished.
 func TestIntentsSurviveStateRewrite(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	s := createState(t, mem)
 	for g := range raftid.Group(4) {
 		must(t, s.CreateReplica(g, 70, 1))
@@ -562,7 +534,7 @@ func TestIntentsSurviveStateRewrite(t *testing.T) {
 			t.Fatalf("groups changed from %v to %v", before, after)
 		}
 	}
-	wantPanic(t, "second intent while one is pending", func() {
+	crashtest.WantBug(t, "second intent while one is pending", func() {
 		s, _ := openState(t, mem.KillClone(), boot1)
 		_ = s.appendAndSync(stateRecord{recordType: recordIntent, group: 1, intent: IntentDiscard, index: 9})
 	})

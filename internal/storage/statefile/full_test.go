@@ -13,7 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // Each write of a script hits a full disk, after various numbers of bytes. The call reports it and
@@ -36,7 +36,7 @@ func TestStateResumesAfterFullDiskAtEveryWrite(t *testing.T) {
 
 func stateOnFullDisk(t *testing.T, injector errfs.Injector, rewrites bool) {
 	t.Helper()
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	c := newStateScript(9)
 	c.full = func(err error) {
 		if !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), stateDir) {
@@ -72,7 +72,7 @@ func stateOnFullDisk(t *testing.T, injector errfs.Injector, rewrites bool) {
 // Without space for a second file, the old one stays in use, the attempt leaves nothing, and the
 // next one waits until the file has grown. With space the rewrite succeeds.
 func TestRewriteIsPostponedOnFullDisk(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))
 	attempts := 0
@@ -121,7 +121,7 @@ func TestRewriteIsPostponedOnFullDisk(t *testing.T) {
 
 // A record that hit a full disk is completed first by the next write, for any group.
 func TestBufferedRecordIsWrittenBeforeNext(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	failing := true
 	full := injectEachIf(func(op errfs.Op) error {
 		if failing && op.Kind == errfs.OpWrite && op.Off > 0 {
@@ -146,7 +146,7 @@ func TestBufferedRecordIsWrittenBeforeNext(t *testing.T) {
 
 // A rewrite includes the records that hit a full disk, and they are not written twice.
 func TestRewriteIncludesBufferedRecords(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	failing := false
 	s := createState(t, errfs.Wrap(mem, injectEachIf(func(op errfs.Op) error {
 		if failing && op.Kind == errfs.OpWrite && op.Off > 0 {
@@ -180,7 +180,7 @@ func (i injectEachIf) String() string           { return "each if" }
 
 // Close does not wait for space, and unacknowledged records are lost.
 func TestCloseOnFullDiskDropsBufferedRecords(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))
 	var err error
@@ -200,7 +200,7 @@ func TestCloseOnFullDiskDropsBufferedRecords(t *testing.T) {
 // Read sees what Open would, but leaves the torn tail, older generations and temporary
 // files in place.
 func TestReadStateChangesNothing(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))
 	s.rewrite()
@@ -219,7 +219,7 @@ func TestReadStateChangesNothing(t *testing.T) {
 		must(t, err)
 		must(t, f.Close())
 	}
-	before := fmt.Sprint(filesOf(t, mem, stateDir))
+	before := fmt.Sprint(vfstest.ReadDir(t, mem, stateDir))
 	r, report, err := Read(errfs.Wrap(mem, readOnly{t}), stateDir, boot1)
 	must(t, err)
 	if !report.SameBoot || report.TruncatedBytes == 0 || r.Node() != testNode || !slices.Equal(r.deleting(), []raftid.Group{1}) {
@@ -230,7 +230,7 @@ func TestReadStateChangesNothing(t *testing.T) {
 		t.Fatalf("unexpected SetVote result: %v", err)
 	}
 	must(t, r.Close())
-	if after := fmt.Sprint(filesOf(t, mem, stateDir)); after != before {
+	if after := fmt.Sprint(vfstest.ReadDir(t, mem, stateDir)); after != before {
 		t.Fatal("Read changed files")
 	}
 	if _, _, err := Read(mem, "/nowhere", boot1); !errors.Is(err, ErrNotExist) {
@@ -250,24 +250,3 @@ func (r readOnly) Inject(op errfs.Op) error {
 	return nil
 }
 func (r readOnly) String() string { return "read only" }
-
-// filesOf returns the content of all files in a directory.
-func filesOf(t testing.TB, mem *memfs.FS, dir string) map[string]string {
-	t.Helper()
-	names, err := mem.List(dir)
-	must(t, err)
-	files := map[string]string{}
-	for _, name := range names {
-		f, err := mem.Open(dir + "/" + name)
-		must(t, err)
-		size, err := f.Size()
-		must(t, err)
-		b := make([]byte, size)
-		if n, err := f.ReadAt(b, 0); n < len(b) {
-			t.Fatal(err)
-		}
-		must(t, f.Close())
-		files[name] = string(b)
-	}
-	return files
-}

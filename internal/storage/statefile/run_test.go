@@ -7,12 +7,13 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // The position that SyncAll returns rises with every Advance, and survives a power loss, also across
 // a rewrite of the file. Advance does not record the new boot.
 func TestSyncedPositionSurvivesPowerLoss(t *testing.T) {
-	mem, rng := newStateFS(t), rand.New(rand.NewPCG(1, 2))
+	mem, rng := vfstest.NewDisk(t, stateDir), rand.New(rand.NewPCG(1, 2))
 	s := createState(t, mem)
 	var last Position
 	for round := range 20 {
@@ -43,7 +44,7 @@ func TestSyncedPositionSurvivesPowerLoss(t *testing.T) {
 // Whatever a start writes, and however it ends, the next one claims the same sequence unless Confirm
 // was called, and never less than Confirm has returned.
 func TestClaimLastsUntilConfirm(t *testing.T) {
-	mem, rng := newStateFS(t), rand.New(rand.NewPCG(1, 2))
+	mem, rng := vfstest.NewDisk(t, stateDir), rand.New(rand.NewPCG(1, 2))
 	told, confirming := createState(t, mem).Claim(), false
 	for round := range 500 {
 		full := errfs.On(errfs.OpWrite, errfs.OnIndex(2+rng.IntN(6), errfs.Fail(syscall.ENOSPC)))

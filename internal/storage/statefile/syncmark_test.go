@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 var syncMarkPath = filepath.Join(stateDir, syncMarkName)
@@ -23,14 +24,6 @@ func (i exceptSyncMark) Inject(op errfs.Op) error {
 		return nil
 	}
 	return i.Injector.Inject(op)
-}
-
-func overwrite(t *testing.T, fsys vfs.FS, name string, at int64, b []byte) {
-	t.Helper()
-	f, err := fsys.Open(name)
-	must(t, err)
-	_, err = f.WriteAt(b, at)
-	must(t, errors.Join(err, f.Close()))
 }
 
 // Two votes share the last sync, and the first is lost without a reboot. That is corruption only if
@@ -51,7 +44,7 @@ func TestLostVoteIsCorruptionOnlyIfSynced(t *testing.T) {
 		{name: "killed before the sync returns", end: func(*testing.T, *memfs.FS, *File) {}, corrupt: false},
 		{name: "failed sync and lost mark", end: func(t *testing.T, mem *memfs.FS, s *File) {
 			failSync(t, mem, s)
-			overwrite(t, mem, syncMarkPath, 0, make([]byte, syncMarkSize))
+			vfstest.Overwrite(t, mem, syncMarkPath, 0, make([]byte, syncMarkSize))
 		}, corrupt: false},
 		{name: "synced", end: func(t *testing.T, _ *memfs.FS, s *File) { must(t, s.Sync(Position(s.written))) }, corrupt: true},
 		{name: "synced by the next start", end: func(t *testing.T, mem *memfs.FS, s *File) {
@@ -61,7 +54,7 @@ func TestLostVoteIsCorruptionOnlyIfSynced(t *testing.T) {
 		{name: "no mark", end: func(t *testing.T, mem *memfs.FS, _ *File) { must(t, mem.Remove(syncMarkPath)) }, corrupt: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			mem := newStateFS(t)
+			mem := vfstest.NewDisk(t, stateDir)
 			s := createState(t, mem)
 			must(t, errors.Join(s.CreateReplica(1, 70, 1), s.CreateReplica(2, 70, 1)))
 			first := s.end
@@ -71,7 +64,7 @@ func TestLostVoteIsCorruptionOnlyIfSynced(t *testing.T) {
 			}
 			c.end(t, mem, s)
 			mem = mem.KillClone()
-			overwrite(t, mem, s.name, first, make([]byte, recordSize(recordVote)))
+			vfstest.Overwrite(t, mem, s.name, first, make([]byte, recordSize(recordVote)))
 			for _, open := range []func(vfs.FS, string, [16]byte) (*File, Report, error){Read, Open} {
 				s, _, err := open(mem, stateDir, boot1)
 				if _, corrupt := errors.AsType[*CorruptionError](err); corrupt != c.corrupt {
@@ -89,7 +82,7 @@ func TestLostVoteIsCorruptionOnlyIfSynced(t *testing.T) {
 // A disk that rejects the sync mark still stores votes.
 func TestSyncSucceedsWithoutMark(t *testing.T) {
 	for _, failure := range []errfs.Injector{errfs.EIO, errfs.On(errfs.OpWrite, errfs.ShortWrite(7, syscall.ENOSPC))} {
-		mem := newStateFS(t)
+		mem := vfstest.NewDisk(t, stateDir)
 		s := createState(t, errfs.Wrap(mem, errfs.PathSuffix(syncMarkName, failure)))
 		must(t, s.CreateReplica(1, 70, 1))
 		synced(t, s)(s.SetVote(1, 2, 70))

@@ -6,6 +6,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/wal"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 func layoutRecord(start wal.Sequence, files uint32) stateRecord {
@@ -14,7 +15,7 @@ func layoutRecord(start wal.Sequence, files uint32) stateRecord {
 
 // A rewrite keeps the layout and the void records that still void a frame of a live replica.
 func TestWALRecordsSurviveRewrite(t *testing.T) {
-	mem := newStateFS(t)
+	mem := vfstest.NewDisk(t, stateDir)
 	s := createState(t, mem)
 	must(t, s.appendAndSync(layoutRecord(1, 2)))
 	for g, frame := range []wal.Sequence{4, 5, 1 << 40, 9} {

@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 const dataDir = "/data"
@@ -71,10 +72,7 @@ func (f *fixture) write(payloads ...[]byte) (slots []Slot) {
 
 func (f *fixture) overwrite(file int, at int64, b []byte) {
 	f.t.Helper()
-	handle, err := f.mem.Open(fileName(dataDir, file))
-	must(f.t, err)
-	_, err = handle.WriteAt(b, at)
-	must(f.t, errors.Join(err, handle.Close()))
+	vfstest.Overwrite(f.t, f.mem, fileName(dataDir, file), at, b)
 }
 
 // read returns the frames of the records, and whether the WAL is corrupt.

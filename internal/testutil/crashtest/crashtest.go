@@ -1,7 +1,8 @@
-// Package crashtest tests code that must end its process.
+// Package crashtest tests code that must panic or end its process.
 package crashtest
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"regexp"
@@ -35,4 +36,16 @@ func Want(t *testing.T, f func(), words ...string) {
 			t.Errorf("the output lacks %q:\n%s", word, output)
 		}
 	}
+}
+
+// WantBug checks that f panics with a failed invariant.
+func WantBug(t *testing.T, name string, f func()) {
+	t.Helper()
+	defer func() {
+		t.Helper()
+		if text := fmt.Sprint(recover()); !strings.HasPrefix(text, "BUG: ") {
+			t.Errorf("%s: recovered %s, want a BUG panic", name, text)
+		}
+	}()
+	f()
 }

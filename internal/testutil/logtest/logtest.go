@@ -48,6 +48,13 @@ func (l *Buffer) Count(text string) int {
 	return strings.Count(l.text.String(), text)
 }
 
+// Reset clears the log.
+func (l *Buffer) Reset() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.text.Reset()
+}
+
 // Take waits for the log's writer, and returns and clears the log.
 func (l *Buffer) Take() string {
 	synctest.Wait()

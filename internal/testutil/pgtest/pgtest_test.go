@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
+	"github.com/oncemq/oncemq/internal/testutil/waittest"
 )
 
 func check(t *testing.T, err error) {
@@ -47,14 +48,8 @@ func awaitStates(t *testing.T, pids []int, states string) {
 	}
 }
 
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !done(); <-time.After(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
-}
+// await polls a condition until it holds.
+var await = waittest.Poller{Interval: 10 * time.Millisecond, Timeout: time.Minute}.Until
 
 func TestFaultsKeepCommitsAndFailoverForgetsThem(t *testing.T) {
 	t.Parallel()

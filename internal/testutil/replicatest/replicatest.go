@@ -6,6 +6,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/waittest"
 )
 
 // Limits of package raftgroup from which the tests of state machines derive their scenarios. The
@@ -43,9 +45,5 @@ func (c *Clock) Advance(d time.Duration) {
 // WaitFor polls ok until it returns true. It fails the test after 30 s.
 func WaitFor(t testing.TB, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out waiting for a condition")
-		}
-	}
+	waittest.Poller{Interval: time.Millisecond, Timeout: 30 * time.Second}.Until(t, "a condition", ok)
 }

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -57,28 +59,28 @@ func TestKillAndCloseNeverRespondToStalledRequest(t *testing.T) {
 func TestOnlyStopAnnouncesShutdown(t *testing.T) {
 	t.Parallel()
 	const announcement = "peer is shutting down"
-	var log logBuffer
+	var log logtest.Buffer
 	c := startWithTopic(t, Config{Nodes: 3, NoSync: true, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	must(t, c.Kill(1))
-	replicatest.WaitFor(t, func() bool { return log.contains("peer is down") })
-	if log.contains(announcement) {
+	replicatest.WaitFor(t, func() bool { return strings.Contains(log.String(), "peer is down") })
+	if strings.Contains(log.String(), announcement) {
 		t.Errorf("after Kill: the log has %q", announcement)
 	}
 	must(t, c.Restart(testContext(t), 1))
 	leader, err := c.Leader(testContext(t), topicName, 0)
 	must(t, err)
 	must(t, c.Stop(leader))
-	replicatest.WaitFor(t, func() bool { return log.contains(announcement) })
+	replicatest.WaitFor(t, func() bool { return strings.Contains(log.String(), announcement) })
 }
 
 func TestFaultsLogNoError(t *testing.T) {
 	t.Parallel()
-	var log logBuffer
+	var log logtest.Buffer
 	c := startWithTopic(t, Config{NoSync: true, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	ctx := testContext(t)
 	must(t, errors.Join(c.Stop(1), c.Restart(ctx, 1), c.Kill(1), c.Restart(ctx, 1), c.Close()))
-	if log.contains("level=ERROR") {
-		t.Errorf("the log has an error:\n%s", &log.text)
+	if strings.Contains(log.String(), "level=ERROR") {
+		t.Errorf("the log has an error:\n%s", &log)
 	}
 }
 

@@ -3,7 +3,6 @@ package localcluster
 import (
 	"context"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -67,22 +66,4 @@ func values(t *testing.T, c *Cluster) string {
 		all = append(all, string(r.Value))
 	}
 	return strings.Join(all, " ")
-}
-
-// logBuffer is an io.Writer that is safe for concurrent use.
-type logBuffer struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *logBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *logBuffer) contains(text string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return strings.Contains(l.text.String(), text)
 }
