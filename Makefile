@@ -201,8 +201,7 @@ soak-machines:
 # The end-to-end tests that build earlier releases.
 RELEASE_TESTS := TestRollbackAndUpgrade|TestDefaultsOfFifthRelease
 
-# Takes a stopped cluster back to release 0.1.0 and forward again, and upgrades one of release 0.5.0
-# under load. Needs the git history.
+# Rolls a cluster from the last release and back under load. Needs the git history.
 soak-upgrade: tools
 	$(SOAK_TEST) -timeout 30m -run '$(RELEASE_TESTS)' ./test/e2e
 	go run ./test/chaos/lifecycle --steps upgrade,rollback,backup

@@ -191,13 +191,12 @@ func TestRestoredQueueFollowsAResetThatItsPartitionHasNotSeen(t *testing.T) {
 }
 
 func TestBackupBelowVersion6HasOnlyStartOffsets(t *testing.T) {
-	n, disk := startNode(t, memfs.New(), brokerAtVersion1), memfs.New()
-	noError(t, n.Node().FinalizeTo(t.Context(), metadata.Version5, nil))
+	n, disk := startNode(t, memfs.New(), brokerAtVersion5), memfs.New()
 	n.create("orders", 1)
 	n.produce("orders", 22)
 	n.setShareOffset(5)
 
-	// Release 0.5.0 would not know the question.
+	// A node that supports only version 5 would not know the question.
 	o := n.options(disk)
 	o.Source = hookedSource{n, func(a adminapi.DescribeLogArguments) error {
 		if a.SharesAfter != nil {

@@ -15,7 +15,7 @@ import (
 // Runs that end beyond an entry's offset were pinned after that entry, and so have its keys. For
 // other runs the backup does not say. Suppose that an idle mirror has runs for the offsets 40 to
 // 120, and learns the keys below 40. The next snapshot needs runs up to 120, and both the old and
-// the new ones reach that far. Release 0.5.0 could store it with the old ones.
+// the new ones reach that far. An older backup may have it with the old ones.
 type learnedKeysFilter struct {
 	logVisitor
 	keysEnd batch.Offset // of the runs

@@ -28,8 +28,8 @@ func (n *testNode) committed() int64 {
 }
 
 func TestRestoreKeepsEverythingInANewCluster(t *testing.T) {
-	for _, version1 := range []bool{true, false} {
-		n, disk := startFilledNode(t, func(cfg *broker.Config) { cfg.Version1 = version1 }), memfs.New()
+	for _, oldest := range []bool{true, false} {
+		n, disk := startFilledNode(t, func(cfg *broker.Config) { cfg.OldestVersion = oldest }), memfs.New()
 		change := metadata.Change{Set: metadata.Settings{"log.retention.ms": "-1"}}
 		noError(t, errors.Join(n.Node().AlterNodes(t.Context(), metadata.AllNodes, change), n.Node().AlterNodes(t.Context(), 1, change)))
 		n.backUp(disk)

@@ -15,11 +15,9 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/broker"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
-	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -115,14 +113,10 @@ func TestRestoredShareGroupResumesUnderANewStateID(t *testing.T) {
 	}
 }
 
-func brokerAtVersion1(cfg *broker.Config) {
-	cfg.Version1 = true
-	brokertest.Settings("transactions.enable=false")(1, cfg)
-}
+func brokerAtVersion5(cfg *broker.Config) { cfg.OldestVersion = true }
 
 func TestRestoredShareGroupKeepsItsDefaults(t *testing.T) {
-	n, disk := startNode(t, memfs.New(), brokerAtVersion1), memfs.New()
-	noError(t, n.Node().FinalizeTo(t.Context(), metadata.Version5, nil))
+	n, disk := startNode(t, memfs.New(), brokerAtVersion5), memfs.New()
 	n.create("orders", 1)
 	n.setShareOffset(0)
 	n.backUp(disk)

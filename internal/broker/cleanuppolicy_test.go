@@ -2,25 +2,13 @@ package broker_test
 
 import (
 	"errors"
-	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
-
-func TestStaticCleanupPolicyNeedsVersion2(t *testing.T) {
-	for _, policy := range []string{"compact", "delete,compact", ""} {
-		cfg := testConfig(t)
-		cfg.Version1, cfg.Settings = true, map[string]string{"log.cleanup.policy": policy}
-		if _, err := broker.Start(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "`oncemq cluster finalize`") {
-			t.Errorf("Start with log.cleanup.policy=%s at version 1 = %v, want an error that names the remedy", policy, err)
-		}
-	}
-}
 
 func TestCleanupPolicyGovernsProduceAndDeleteRecords(t *testing.T) {
 	b := start(t, testConfig(t))

@@ -40,9 +40,9 @@ type Config struct {
 	// or wildcard host is replaced by the hostname, and port 0 by the listener's port.
 	Advertise string
 	// Listeners are further Kafka listeners. One named DefaultListener secures that listener, and
-	// defaults to Listen and Advertise. Other names, and SASL, need cluster version 2.
+	// defaults to Listen and Advertise.
 	Listeners []ListenerConfig
-	// FirstAdmin is optional, and needs cluster version 2.
+	// FirstAdmin is optional.
 	FirstAdmin FirstAdmin
 	// HTTP is the address of the HTTP server. If it is empty, no HTTP server runs.
 	HTTP string
@@ -51,7 +51,7 @@ type Config struct {
 	// HTTPTLS turns on TLS for the HTTP server. It has no ClientCA, which would lock out probes.
 	HTTPTLS certfile.Files
 	// HTTPAuth requires a login on the HTTP server for all but the probes. It needs HTTPTLS or
-	// loopback, and cluster version 2.
+	// loopback.
 	HTTPAuth bool
 	// Console configures the web console and the HTTP API on the HTTP server.
 	Console ConsoleConfig
@@ -63,8 +63,8 @@ type Config struct {
 	Founders, Join []string
 	// NodeID, unless 0, is the ID that this node must have, take or replace.
 	NodeID int32
-	// Version1 makes a new cluster start at cluster version 1. It is for tests of the upgrade.
-	Version1 bool
+	// OldestVersion is node.Config.OldestVersion.
+	OldestVersion bool
 	// NewAddresses is node.Config.NewAddresses.
 	NewAddresses bool
 	// PeerListen is the address of the peer listener. Only a single node runs without one.

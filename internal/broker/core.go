@@ -153,7 +153,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	return c, nil
 }
 
-// resolveSettings sets the node's static settings, and names one that needs cluster version 2.
+// resolveSettings sets the node's static settings.
 func (cfg *CoreConfig) resolveSettings() error {
 	// Only the cluster's value of transactions.enable counts, so the node must neither inherit nor
 	// describe the static one.
@@ -169,24 +169,11 @@ func (cfg *CoreConfig) resolveSettings() error {
 		return err
 	}
 	cfg.Node.Settings = v
-
-	switch {
-	case cfg.Node.NeedsVersion2 != "":
-	case v.Authorizer:
-		cfg.Node.NeedsVersion2 = "authorizer.class.name"
-	case v.CleanupPolicy != settings.PolicyDelete:
-		cfg.Node.NeedsVersion2 = "log.cleanup.policy=" + string(v.CleanupPolicy)
-	}
 	return nil
 }
 
 // prepareCluster takes the steps that need the metadata and must precede the first client.
 func (cfg *CoreConfig) prepareCluster(ctx context.Context, env node.Env, n *node.Node) error {
-	if cfg.Node.Settings.LogAppendTime && n.Topics().Version() < metadata.Version2 {
-		return fmt.Errorf("log.message.timestamp.type=LogAppendTime: %w; start without the setting until then",
-			metadata.ErrNotFinalized)
-	}
-
 	if cfg.initialTransactions != nil {
 		if err := applyTransactionsSetting(ctx, *cfg.initialTransactions, n, env.Logger); err != nil {
 			return err
@@ -258,12 +245,8 @@ func (c *Core) startShares() {
 	})
 }
 
-// reservingPeers returns the other nodes, once all of them can reserve the members of share groups.
+// reservingPeers returns the other nodes, which reserve the members of share groups too.
 func (c *Core) reservingPeers() (nodes []int32) {
-	if c.Node.Topics().Version() < metadata.Version5 {
-		return nil
-	}
-
 	for _, p := range c.Node.Peers() {
 		nodes = append(nodes, int32(p.ID))
 	}

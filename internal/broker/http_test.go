@@ -2,7 +2,6 @@ package broker_test
 
 import (
 	"crypto/tls"
-	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -18,7 +17,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/broker"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security/scram"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
@@ -96,14 +94,6 @@ func TestHTTPPortWithTLSLoginAndAuditLog(t *testing.T) {
 		if got := strings.Count(audited, want); got != count {
 			t.Errorf("audit log has %s %d times, want %d:\n%s", want, got, count, audited)
 		}
-	}
-}
-
-func TestHTTPLoginNeedsVersion2(t *testing.T) {
-	cfg := testConfig(t)
-	cfg.HTTPAuth, cfg.Version1 = true, true
-	if _, err := broker.Start(t.Context(), cfg); !errors.Is(err, metadata.ErrNotFinalized) {
-		t.Errorf("Start = %v, want %v", err, metadata.ErrNotFinalized)
 	}
 }
 

@@ -220,25 +220,6 @@ func (b *Broker) namedListeners() (all []metadata.Listener) {
 	return all
 }
 
-// needsVersion2 returns node.Config.NeedsVersion2.
-func (b *Broker) needsVersion2() string {
-	if b.cfg.FirstAdmin.Name != "" {
-		return "bootstrap-user"
-	}
-	if b.cfg.HTTPAuth {
-		return "http-auth"
-	}
-	for _, l := range b.kafka {
-		switch {
-		case l.config.Name != DefaultListener:
-			return "listener " + l.config.Name
-		case len(l.config.SASL) > 0:
-			return "SASL"
-		}
-	}
-	return ""
-}
-
 // describeListeners returns the settings by which Kafka would describe the listeners.
 func (b *Broker) describeListeners() map[string]string {
 	var listen, advertised, protocols, mechanisms []string

@@ -3,7 +3,6 @@ package broker_test
 import (
 	"crypto/tls"
 	"crypto/x509/pkix"
-	"errors"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -14,7 +13,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/broker"
-	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/security/certfile"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 	"github.com/oncemq/oncemq/internal/testutil/testissuer"
@@ -103,25 +101,6 @@ func TestAuthenticationSettingsAreDescribed(t *testing.T) {
 			t.Errorf("%s = %q, want %q", name, described[name], want)
 		}
 	}
-}
-
-func TestOnlyTLSWorksAtVersion1(t *testing.T) {
-	cfg := testConfig(t)
-	cfg.Version1 = true
-	needs := []broker.ListenerConfig{{Name: "named", Listen: "127.0.0.1:0"}, {Name: "default", SASL: []string{"SCRAM-SHA-256"}}}
-	for _, l := range needs {
-		cfg.Listeners = []broker.ListenerConfig{l}
-		if _, err := broker.Start(t.Context(), cfg); !errors.Is(err, node.ErrNeedsVersion2) || !strings.Contains(err.Error(), "`oncemq cluster finalize`") {
-			t.Fatalf("Start with %+v = %v, want an error that names the remedy", l, err)
-		}
-	}
-	cfg.Listeners = []broker.ListenerConfig{{Name: "default", TLS: serverFiles(t, testcert.NewCA())}}
-	b := start(t, cfg)
-	if err := errors.Join(b.Node().Finalize(t.Context(), nil), b.Close()); err != nil {
-		t.Fatal(err)
-	}
-	cfg.Listeners = needs
-	start(t, cfg)
 }
 
 // wildcardSocket is a loopback socket that claims to listen on all addresses.

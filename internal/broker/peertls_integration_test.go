@@ -41,7 +41,7 @@ func TestReadinessNamesTLSMismatch(t *testing.T) {
 }
 
 func TestMigrationToPeerTLSAndRotationUnderLoad(t *testing.T) {
-	withPipeCluster(t, func(cfg *broker.Config) { cfg.Version1 = true }, func(c *pipeCluster) {
+	withPipeCluster(t, func(*broker.Config) {}, func(c *pipeCluster) {
 		t := c.t
 		check := c.load()
 		c.roll(func(cfg *broker.Config) {

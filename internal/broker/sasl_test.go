@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"encoding/base64"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -21,7 +20,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/broker"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security/scram"
 	"github.com/oncemq/oncemq/internal/server/sasl"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
@@ -105,13 +103,5 @@ func TestSecretsAppearInNoLogMetricOrResponse(t *testing.T) {
 				t.Errorf("output contains the secret %q", form)
 			}
 		}
-	}
-}
-
-func TestFirstAdminNeedsVersion2(t *testing.T) {
-	cfg := testConfig(t)
-	cfg.Version1, cfg.FirstAdmin = true, broker.FirstAdmin{Name: "admin", Password: secret.New("pw")}
-	if _, err := broker.Start(t.Context(), cfg); !errors.Is(err, metadata.ErrNotFinalized) || !strings.Contains(err.Error(), "bootstrap-user") {
-		t.Errorf("Start() = %v, want ErrNotFinalized for bootstrap-user", err)
 	}
 }

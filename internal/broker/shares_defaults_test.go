@@ -30,14 +30,10 @@ const (
 // withVersion runs a test on three nodes at a cluster version, with transactions and no group configs.
 func withVersion(t *testing.T, version metadata.Version, test func(*testing.T, *shareCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		settings := brokertest.Settings("transactions.enable=false", "transaction.state.log.num.partitions=1")
-		c := &shareCluster{pipeCluster: startOnPipes(t, 3, settings, func(_ int, cfg *broker.Config) { cfg.Version1 = true })}
-		c.finalize(version)
+		settings := brokertest.Settings("transactions.enable=true", "transaction.state.log.num.partitions=1")
+		c := &shareCluster{pipeCluster: startOnPipes(t, 3, settings, func(_ int, cfg *broker.Config) { cfg.OldestVersion = version == metadata.VersionMin })}
 		c.kafka = c.client()
 		c.admin = kadm.NewClient(c.kafka)
-
-		_, err := c.admin.AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{{Name: "transactions.enable", Value: new("true")}})
-		c.must(err)
 		test(t, c)
 	})
 }

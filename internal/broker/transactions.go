@@ -18,10 +18,6 @@ import (
 // operator's later change, even if that change deletes the setting.
 const initialTransactionsNote = "initial:" + settings.TransactionsSetting
 
-// ErrTransactionsNeedVersion3 is the error of a start with transactions.enable=true in an older cluster.
-var ErrTransactionsNeedVersion3 = fmt.Errorf("%s=true: %w; start without it until then",
-	settings.TransactionsSetting, metadata.Version2.Require(metadata.Version3))
-
 // applyTransactionsSetting applies the static transactions.enable, and warns if the cluster's value
 // differs afterward. False is the default and is never stored, so if founders disagree, true wins in
 // whichever order they start.
@@ -48,10 +44,6 @@ func applyTransactionsSetting(ctx context.Context, enable bool, n *node.Node, lo
 // nodes may call it at once: the first change wins, and the conditions of the others fail.
 func enableTransactionsOnce(ctx context.Context, n *node.Node) error {
 	const name = settings.TransactionsSetting
-	if n.Topics().Version() < metadata.Version3 {
-		return ErrTransactionsNeedVersion3
-	}
-
 	for {
 		stored := n.Topics().Settings(metadata.AllNodes)
 		if stored[initialTransactionsNote] != "" {

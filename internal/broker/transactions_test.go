@@ -21,9 +21,8 @@ import (
 
 // singleNode is the disk of a node that a test starts several times.
 type singleNode struct {
-	env      node.Env
-	log      logtest.Buffer
-	version1 bool
+	env node.Env
+	log logtest.Buffer
 }
 
 func newSingleNode(t *testing.T) *singleNode {
@@ -42,7 +41,7 @@ func (n *singleNode) open(t *testing.T, value string) (*broker.Core, error) {
 		static[settings.TransactionsSetting] = value
 	}
 	return broker.OpenCore(t.Context(), n.env, broker.CoreConfig{
-		Node:     node.Config{Dir: "/data", Host: "localhost", Port: 9092, Version1: n.version1},
+		Node:     node.Config{Dir: "/data", Host: "localhost", Port: 9092},
 		Settings: static,
 	})
 }
@@ -88,24 +87,6 @@ func TestStaticTransactionsSettingIsTheInitialValue(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestStaticTransactionsSettingFailsAtAnOldClusterVersion(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := newSingleNode(t)
-		n.version1 = true
-		if _, err := n.open(t, "true"); !errors.Is(err, broker.ErrTransactionsNeedVersion3) || !strings.Contains(err.Error(), "cluster version 3") {
-			t.Errorf("error = %v, want one that asks for cluster version 3", err)
-		}
-
-		core, err := n.open(t, "false")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := core.Close(); err != nil {
-			t.Error(err)
-		}
-	})
 }
 
 func TestFoundersEnableTransactionsBeforeTheyAreReady(t *testing.T) {

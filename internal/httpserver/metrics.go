@@ -181,7 +181,7 @@ type totals struct{ replicas, offline, diverged, led, underReplicated, leaderles
 // addTopic adds a topic's partitions to the totals and emits the series of those that n leads.
 func (t *totals) addTopic(n *node.Node, topic *metadata.Topic, s scrape.Sink) {
 	var keys topicKeys
-	hasTotals := n.Topics().Version() >= metadata.Version3 && hasKeyTotals(topic)
+	hasTotals := hasKeyTotals(topic)
 	for i := range topic.Partitions {
 		known := n.Leadership(topic, int32(i))
 		t.leaderless += scrape.OneIf(!known.Ready)
@@ -241,7 +241,7 @@ func putRepair(s scrape.Sink, v node.RepairStats) {
 // Metrics of idempotency keys.
 var (
 	keysHeld         = scrape.Gauges("oncemq_dedup_keys", "Idempotency keys that the partitions of a topic hold. Each node reports those that it leads.", "topic")
-	keyTotals        = scrape.Counters("oncemq_dedup_records_total", "Acknowledged records of a partition with dedup.by: with a new key (stored), a known key (duplicate), a known key and another payload (conflicting), or no key (unchecked). Reported by the leader from cluster version 3 on, except for __dedup_conflicts and the topics of oncemq verify. Each node reports at most 5,000 partitions, in topic name order. A new leader continues the count, so do not add up the increases of several nodes.", "topic", "topic_id", "partition", "outcome")
+	keyTotals        = scrape.Counters("oncemq_dedup_records_total", "Acknowledged records of a partition with dedup.by: with a new key (stored), a known key (duplicate), a known key and another payload (conflicting), or no key (unchecked). Reported by the leader, except for __dedup_conflicts and the topics of oncemq verify. Each node reports at most 5,000 partitions, in topic name order. A new leader continues the count, so do not add up the increases of several nodes.", "topic", "topic_id", "partition", "outcome")
 	keyWindowSeconds = scrape.Gauges("oncemq_dedup_effective_window_seconds", "Shortest time for which a partition of a topic holds its keys: dedup.window.ms, or less after early evictions or a change of the settings. Each node reports those that it leads.", "topic")
 )
 

@@ -12,7 +12,7 @@ import (
 
 // Share group metrics, reported by each partition's leader.
 var (
-	shareLag     = scrape.Gauges("oncemq_share_group_lag", "Records of a partition that a share group has not finished. Reported by the leader, from cluster version 5 also without members, for every partition of a topic in which the group has an offset.", "group", "topic", "partition")
+	shareLag     = scrape.Gauges("oncemq_share_group_lag", "Records of a partition that a share group has not finished. Reported by the leader, also without members, for every partition of a topic in which the group has an offset.", "group", "topic", "partition")
 	shareLocked  = scrape.Gauges("oncemq_share_group_locked_records", "Records of a partition that are locked to members of a share group. Reported by the leader.", "group", "topic", "partition")
 	shareAge     = scrape.Gauges("oncemq_share_group_oldest_unfinished_age_seconds", "Age of the oldest record of a partition that a share group has not finished, or 0 without a lag. It follows the timestamp of the record's batch, within the times at which the leader's scrapes have seen the log grow. Reported like the lag.", "group", "topic", "partition")
 	shareDelayed = scrape.Gauges("oncemq_share_group_delayed_records", "Records of a partition that wait for their next attempt in a share group, because of share.retry.backoff.ms. Reported by the leader.", "group", "topic", "partition")

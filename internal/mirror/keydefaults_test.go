@@ -7,18 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
-	"github.com/oncemq/oncemq/internal/broker"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/mirror"
-	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 )
-
-// startSiteAtVersion5 starts one node that has the defaults of cluster version 5.
-func (w *world) startSiteAtVersion5() *site {
-	s := w.startSite(1, func(_ int, cfg *broker.Config) { cfg.Version1 = true }, brokertest.Settings("transactions.enable=false"))
-	w.must(s.Broker(1).Node().FinalizeTo(w.t.Context(), metadata.Version5, nil))
-	return s
-}
 
 // withKeysFlag is --idempotency-keys.
 func withKeysFlag(cfg *mirror.Config) {
@@ -46,7 +36,7 @@ const (
 
 func TestMirrorTakesTheEarlierDefaultsOfItsSource(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSiteAtVersion5(), w.startSite(1)
+		source, standby := w.startSiteAt(5), w.startSite(1)
 		source.createTopic("pay", 1, "dedup.by=header")
 		source.pay(0, 3)
 		w.startCaughtUp(source, standby)
@@ -59,7 +49,7 @@ func TestMirrorTakesTheEarlierDefaultsOfItsSource(t *testing.T) {
 
 func TestMirrorBelowVersion6TakesTheSafeDefaultsOfItsSource(t *testing.T) {
 	inWorld(t, func(_ *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSiteAtVersion5()
+		source, standby := w.startSite(1), w.startSiteAt(5)
 		source.createTopic("pay", 1, "dedup.by=header")
 		source.pay(0, 3)
 		w.startCaughtUp(source, standby)
@@ -73,7 +63,7 @@ func TestMirrorBelowVersion6TakesTheSafeDefaultsOfItsSource(t *testing.T) {
 
 func TestMirrorWithoutKeysGetsSafeOnesAfterItsPromotion(t *testing.T) {
 	inWorld(t, func(_ *testing.T, w *world) {
-		source, standby := w.startSiteAtVersion5(), w.startSite(1)
+		source, standby := w.startSiteAt(5), w.startSite(1)
 		source.createTopic("pay", 1)
 		w.startCaughtUp(source, standby)
 		w.wantPromotionSucceeds(w.config(source, standby))
@@ -85,7 +75,7 @@ func TestMirrorWithoutKeysGetsSafeOnesAfterItsPromotion(t *testing.T) {
 
 func TestKeysFlagProtectsAMirrorOfEarlierDefaults(t *testing.T) {
 	inWorld(t, func(_ *testing.T, w *world) {
-		source, standby := w.startSiteAtVersion5(), w.startSite(1)
+		source, standby := w.startSiteAt(5), w.startSite(1)
 		source.createTopic("pay", 1, "dedup.by=header")
 		w.startCaughtUp(source, standby, withKeysFlag)
 		standby.awaitSettings(safeKeys + "dedup.conflict=dead-letter dedup.missing=store")
@@ -99,7 +89,7 @@ func TestMirrorOfKafkaAcceptsRecordsWithoutAKey(t *testing.T) {
 		want      string
 	}{
 		"default":   {func(w *world) *site { return w.startSite(1) }, nil, "dedup.conflict=reject dedup.missing=store"},
-		"version 5": {(*world).startSiteAtVersion5, nil, "dedup.conflict=dead-letter dedup.missing=store"},
+		"version 5": {func(w *world) *site { return w.startSiteAt(5) }, nil, "dedup.conflict=dead-letter dedup.missing=store"},
 		"told otherwise": {
 			func(w *world) *site { return w.startSite(1) }, map[string]string{"dedup.missing": "reject"}, "dedup.missing=reject",
 		},

@@ -20,7 +20,7 @@ func TestShareGroupGetsTheEffectiveValuesOfItsSource(t *testing.T) {
 		c := w.startCaughtUp(source, standby)
 		standby.wantGroupConfigs("jobs", earlier...)
 
-		source.finalize(6)
+		w.must(source.Broker(1).Node().Finalize(t.Context(), nil))
 		source.startShareGroup("new", "pay")
 		c.wantStored(standby)
 		standby.wantGroupConfigs("jobs", earlier...)

@@ -361,18 +361,7 @@ func TestPlannedPromotionWaitsForAJobThatIsLockedWithoutAMember(t *testing.T) {
 
 // startSiteAt starts a single node at a cluster version.
 func (w *world) startSiteAt(version int16) *site {
-	s := w.startSite(1, brokertest.Settings("transactions.enable=false"), func(_ int, cfg *broker.Config) { cfg.Version1 = true })
-	s.finalize(version)
-	s.connect() // the first client remembers that the share group APIs were missing
-	return s
-}
-
-func (s *site) finalize(version int16) {
-	req := kmsg.NewPtrUpdateFeaturesRequest()
-	req.FeatureUpdates = []kmsg.UpdateFeaturesRequestFeatureUpdate{{Feature: "oncemq.version", MaxVersionLevel: version, UpgradeType: 1}}
-	resp, err := req.RequestWith(s.t.Context(), s.Kafka)
-	s.must(err)
-	s.must(kerr.ErrorForCode(resp.ErrorCode))
+	return w.startSite(1, func(_ int, cfg *broker.Config) { cfg.OldestVersion = version == 5 })
 }
 
 func TestSwitchOverBelowClusterVersion6SaysThatJobsMayRepeat(t *testing.T) {

@@ -82,8 +82,7 @@ func (d *directory) discardCorrupt(name string, partition int32, confirm, report
 
 func (d *directory) discardEntries(view *metadata.View, topic *metadata.Topic, p GroupInspection, report func() error) error {
 	cfg := d.logConfig(topic, p.Partition)
-	// The view may have a finalize that is not committed, but every node has agreed to that one.
-	cfg.RecordsLostRange = view.Version() >= metadata.Version5
+	cfg.RecordsLostRange = true
 	cfg.LearnsKeys = view.LearnsKeys(topic)
 	return offlinelog.DiscardCorrupt(cfg, lossrules.Rules{Version: topic.Rules}, p.wholeLoss, report)
 }

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/lostrange"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -57,26 +56,5 @@ func TestLostRangeSurvivesAnotherLossAndARestore(t *testing.T) {
 		l.StopAll()
 		l.restore(backup, "restore")
 		l.wantLostRange("restore", 1, lostrange.Of(ledgerStart, 91))
-	})
-}
-
-// Release 0.4.0 could not open a log with a lost range.
-func TestLostRangeNeedsClusterVersion5(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		for version, want := range map[metadata.Version]lostrange.Range{metadata.Version4: {}, metadata.Version5: lostrange.Of(2, 3)} {
-			c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
-			nodetest.MustSucceed(t, c.Node(1).FinalizeTo(t.Context(), version, nil))
-			l := &ledger{Cluster: c, topic: c.CreateOn("payments", map[string]string{"min.insync.replicas": "1"}, 1)}
-			l.wantLostRange("no loss", 1, lostrange.Range{})
-			nodetest.FillAndTrim(t, c.Node(1), l.topic, 10, 2)
-
-			c.Stop(1)
-			nodetest.CorruptBatch(t, c.Disk(1), l.topic, 2)
-			_, err := l.acceptLoss(c.Disk(1), 0)
-			nodetest.MustSucceed(t, err)
-			nodetest.MustSucceed(t, c.Start(1))
-			l.wantLostRange("loss", 1, want)
-			c.StopAll()
-		}
 	})
 }

@@ -78,11 +78,24 @@ func (d *directory) lockAndReadTopics() (*metadata.View, error) {
 	if err := offlinelog.Inspect(d.MetadataConfig()).Err; err != nil {
 		return nil, fmt.Errorf("read the metadata: %w", err)
 	}
-	return d.ReadTopics()
+	view, err := d.ReadTopics()
+	if err != nil {
+		return nil, err
+	}
+	return view, d.CheckIdentity(view)
+}
+
+// raiseIdentity must precede every write of a command, which may use the formats of
+// metadata.VersionMin. The releases that cannot read them then reject the directory as a whole.
+func (d *directory) raiseIdentity() error {
+	return d.Identity.Finalize(metadata.VersionMin, d.State.Node().Cluster)
 }
 
 // openForWriting opens the state file for a command that changes a stopped node.
 func (d *directory) openForWriting() error {
+	if err := d.raiseIdentity(); err != nil {
+		return err
+	}
 	if _, err := d.OpenState(); err != nil {
 		return err
 	}

@@ -45,6 +45,9 @@ func RecoverMetadata(ctx context.Context, env Env, dir string, lost []int32, con
 	var plan MetadataRecovery
 	view, err := d.lockAndReadMetadata()
 	if err == nil {
+		view, err = d.ReadFinalizedTopics()
+	}
+	if err == nil {
 		plan, err = d.planMetadataRecovery(view, lost)
 	}
 	if err == nil {
@@ -149,6 +152,9 @@ func (d *directory) executeMetadataRecovery(plan MetadataRecovery, lost []int32)
 		return err
 	}
 	if !resuming && len(plan.Others) > 0 {
+		if err := d.raiseIdentity(); err != nil {
+			return err
+		}
 		return d.WriteOrder(datadir.RecoveryOrder{End: end, Lost: lost, Others: plan.Others})
 	}
 	if err := d.openForWriting(); err != nil {

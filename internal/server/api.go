@@ -21,8 +21,6 @@ type api struct {
 	rule   rule
 	// transactional means that the API is unknown until the cluster has transactions.
 	transactional bool
-	// shareGroups means that the API is advertised only from cluster version 4.
-	shareGroups bool
 }
 
 type rule = request.Rule
@@ -114,14 +112,14 @@ func (s *Server) dispatchTable() []api {
 		readRoute(s.groups.ConsumerGroupDescribe, rule{Groups: acl.Describe, Topics: acl.Describe}),
 		readRoute(s.admin.ListConfigResources, rule{Cluster: acl.DescribeConfigs}),
 		readRoute(s.admin.DescribeTopicPartitions, rule{Topics: acl.Describe}),
-		route(s.groups.ShareGroupHeartbeat, rule{Group: acl.Read, Topics: acl.Describe}).keepingBytes().withShareGroups(),
-		readRoute(s.groups.ShareGroupDescribe, rule{Groups: acl.Describe, Topics: acl.Describe}).withShareGroups(),
+		route(s.groups.ShareGroupHeartbeat, rule{Group: acl.Read, Topics: acl.Describe}).keepingBytes(),
+		readRoute(s.groups.ShareGroupDescribe, rule{Groups: acl.Describe, Topics: acl.Describe}),
 		// These two change only their own session, which a panic ends. The partitions do the rest.
-		readRoute(s.shares.ShareFetch, rule{Group: acl.Read, Topics: acl.Read}).withShareGroups(),
-		readRoute(s.shares.ShareAcknowledge, rule{Group: acl.Read, Topics: acl.Read}).withShareGroups(),
-		readRoute(s.groups.DescribeShareGroupOffsets, rule{Groups: acl.Describe, Topics: acl.Describe}).withShareGroups(),
-		route(s.groups.AlterShareGroupOffsets, rule{Group: acl.Read, Topics: acl.Read, Changes: true}).withShareGroups(),
-		route(s.groups.DeleteShareGroupOffsets, rule{Group: acl.Delete, Topics: acl.Read, Changes: true}).withShareGroups(),
+		readRoute(s.shares.ShareFetch, rule{Group: acl.Read, Topics: acl.Read}),
+		readRoute(s.shares.ShareAcknowledge, rule{Group: acl.Read, Topics: acl.Read}),
+		readRoute(s.groups.DescribeShareGroupOffsets, rule{Groups: acl.Describe, Topics: acl.Describe}),
+		route(s.groups.AlterShareGroupOffsets, rule{Group: acl.Read, Topics: acl.Read, Changes: true}),
+		route(s.groups.DeleteShareGroupOffsets, rule{Group: acl.Delete, Topics: acl.Read, Changes: true}),
 	}
 }
 
@@ -174,11 +172,5 @@ func (a api) keepingBytes() api {
 // withTransactions returns the row for an API that only a cluster with transactions serves.
 func (a api) withTransactions() api {
 	a.transactional = true
-	return a
-}
-
-// withShareGroups returns the row for an API of share groups.
-func (a api) withShareGroups() api {
-	a.shareGroups = true
 	return a
 }

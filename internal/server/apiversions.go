@@ -27,7 +27,6 @@ func (s *Server) apiVersions(c *request.Call, req *kmsg.ApiVersionsRequest) erro
 			return resp
 		}
 		view := s.Node.Topics()
-		clusterVersion := view.Version()
 		c.Session.MissedTransactions = !view.HasTransactions()
 		for _, a := range s.apis {
 			if advertised(a, req.ClientSoftwareName, view) {
@@ -35,20 +34,14 @@ func (s *Server) apiVersions(c *request.Call, req *kmsg.ApiVersionsRequest) erro
 			}
 		}
 		// The version only rises, so it also serves as the epoch.
-		version := int16(clusterVersion)
+		version := int16(view.Version())
 		resp.SupportedFeatures = []kmsg.ApiVersionsResponseSupportedFeature{
-			{Name: admin.VersionFeature, MinVersion: int16(metadata.Version1), MaxVersion: int16(metadata.VersionMax)},
-			{Name: admin.GroupFeature, MinVersion: 1, MaxVersion: 1},
+			{Name: admin.VersionFeature, MinVersion: int16(metadata.VersionMin), MaxVersion: int16(metadata.VersionMax)},
 		}
 		resp.FinalizedFeaturesEpoch = int64(version)
 		resp.FinalizedFeatures = []kmsg.ApiVersionsResponseFinalizedFeature{{Name: admin.VersionFeature, MinVersionLevel: version, MaxVersionLevel: version}}
-		if clusterVersion >= metadata.Version2 {
-			resp.FinalizedFeatures = append(resp.FinalizedFeatures,
-				kmsg.ApiVersionsResponseFinalizedFeature{Name: admin.GroupFeature, MinVersionLevel: 1, MaxVersionLevel: 1})
-		}
-		if clusterVersion >= metadata.Version4 {
-			addFeature(resp, admin.ShareFeature, admin.ShareLevel)
-		}
+		addFeature(resp, admin.GroupFeature, 1)
+		addFeature(resp, admin.ShareFeature, admin.ShareLevel)
 		if view.HasTransactions() {
 			addFeature(resp, admin.TransactionFeature, admin.TransactionLevel)
 			resp.FinalizedFeaturesEpoch++ // clients ignore features unless the epoch has risen
@@ -67,16 +60,8 @@ func addFeature(resp *kmsg.ApiVersionsResponse, name string, level int16) {
 
 // advertised reports whether ApiVersions lists an API of the dispatch table.
 func advertised(a api, software string, view *metadata.View) bool {
-	switch a.key {
-	case wire.KeyAdmin:
+	if a.key == wire.KeyAdmin {
 		return software == adminapi.SoftwareName
-	case wire.KeyConsumerGroupHeartbeat:
-		// At cluster version 1 the coordinator rejects every join with the consumer protocol. Clients
-		// such as franz-go choose their protocol by this list, and so use the classic one.
-		return view.Version() >= metadata.Version2
-	}
-	if a.shareGroups {
-		return view.Version() >= metadata.Version4
 	}
 	return !a.transactional || view.HasTransactions()
 }

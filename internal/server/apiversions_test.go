@@ -7,7 +7,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
@@ -17,7 +16,7 @@ import (
 func TestApiVersions(t *testing.T) {
 	var listed []string
 	for _, key := range server.ServedKeys() {
-		if key != wire.KeyConsumerGroupHeartbeat && !server.IsTransactional(key) && !server.IsShareGroups(key) { // the node is at cluster version 1
+		if !server.IsTransactional(key) {
 			oldest, newest := key.Versions()
 			listed = append(listed, fmt.Sprintf("%d:%d-%d", key, oldest, newest))
 		}

@@ -2,19 +2,15 @@ package server_test
 
 import (
 	"errors"
-	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
-	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
 // joinAsConsumer joins group g with the consumer protocol. An empty regex is none.
@@ -22,32 +18,6 @@ func joinAsConsumer(c *kafkatest.Client, regex string, topics ...string) *kmsg.C
 	return kafkatest.Ask[*kmsg.ConsumerGroupHeartbeatResponse](c, &kmsg.ConsumerGroupHeartbeatRequest{
 		Version: 1, Group: "g", MemberID: "m", RebalanceTimeoutMillis: 60_000,
 		SubscribedTopicNames: topics, SubscribedTopicRegex: &regex, Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{},
-	})
-}
-
-func TestConsumerProtocolNeedsClusterVersion2(t *testing.T) {
-	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		advertised := func() bool {
-			return slices.ContainsFunc(kafkatest.Ask[*kmsg.ApiVersionsResponse](c, &kmsg.ApiVersionsRequest{}).ApiKeys,
-				func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == int16(wire.KeyConsumerGroupHeartbeat) })
-		}
-		a := joinAsConsumer(c, "", "t")
-		if advertised() || a.ErrorCode != int16(errcode.UnsupportedVersion) || !strings.Contains(*a.ErrorMessage, "oncemq cluster finalize") {
-			t.Errorf("at version 1: advertised = %t, join = %+v", advertised(), a)
-		}
-		if err := h.Node.Finalize(t.Context(), nil); err != nil {
-			t.Fatal(err)
-		}
-		synctest.Wait()
-		if a := joinAsConsumer(c, "", "t"); !advertised() || a.ErrorCode != 0 {
-			t.Errorf("at version 2: advertised = %t, join = %+v", advertised(), a)
-		}
-		for _, regex := range []string{strings.Repeat("t", wire.StringBytesMax), strings.Repeat("(ab){1000}", 20)} {
-			a := joinAsConsumer(c, regex)
-			if a.ErrorCode != int16(errcode.InvalidRegularExpression) || len(*a.ErrorMessage) > errcode.MessageBytesMax {
-				t.Errorf("regex of %d bytes: code %d, want INVALID_REGULAR_EXPRESSION with a short message", len(regex), a.ErrorCode)
-			}
-		}
 	})
 }
 

@@ -42,11 +42,6 @@ func IsTransactional(key wire.Key) bool {
 	return slices.ContainsFunc(apis, func(a api) bool { return a.key == key && a.transactional })
 }
 
-// IsShareGroups reports whether an API is one of share groups.
-func IsShareGroups(key wire.Key) bool {
-	return slices.ContainsFunc(apis, func(a api) bool { return a.key == key && a.shareGroups })
-}
-
 // ReservedBytes returns the memory reserved in all budgets of s.
 func ReservedBytes(s *Server) (bytes int64) {
 	for _, b := range namedBudgets(&s.Budgets) {

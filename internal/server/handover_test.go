@@ -8,7 +8,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
@@ -16,12 +15,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// A node of release 0.5.0 would ignore a handover, and go on accepting writes.
+// A node that supports only version 5 would ignore a handover, and go on accepting writes.
 func TestHandoverNeedsClusterVersion6(t *testing.T) {
 	node := fakenode.New()
-	if err := node.FinalizeTo(t.Context(), metadata.Version5, nil); err != nil {
-		t.Fatal(err)
-	}
 	node.PlaceTopic("t", [][]int32{{fakenode.ID}}, nil)
 
 	servertest.Run(t, server.Config{}, node, func(t *testing.T, h *servertest.Harness, _ *kafkatest.Client) {

@@ -64,11 +64,6 @@ func serve(t *testing.T, topics []string, req kmsg.Request) (o outcome) {
 	if server.IsTransactional(wire.Key(req.Key())) {
 		node.SetTransactions(true)
 	}
-	if server.IsShareGroups(wire.Key(req.Key())) {
-		if err := node.Finalize(t.Context(), nil); err != nil {
-			t.Fatal(err)
-		}
-	}
 	frame, resp := kafkatest.Frame(req, 1), req.ResponseKind()
 	synctest.Test(t, func(t *testing.T) {
 		h := servertest.Start(t, server.Config{}, node)

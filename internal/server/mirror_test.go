@@ -25,9 +25,6 @@ import (
 // nodeWithMirror returns a node whose topic "t" is a mirror, and a function that changes its state.
 func nodeWithMirror(t *testing.T) (*fakenode.Node, func(adminapi.MirrorState)) {
 	node := fakenode.New()
-	if err := node.FinalizeTo(t.Context(), metadata.Version4, nil); err != nil {
-		t.Fatal(err)
-	}
 	source := adminapi.MirrorSource{Cluster: "old", Topic: [16]byte{1}}
 	node.PlaceTopic("t", [][]int32{{fakenode.ID}}, metadata.MirrorNotes(adminapi.NewMirror{Source: source}, 1))
 

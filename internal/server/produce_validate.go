@@ -339,7 +339,7 @@ func (k *produceCheck) checkRecords(
 	case header.Codec() == 0:
 		p.rejection = invalidRecord(err.Error(), status.LogStart)
 	default:
-		// An invalid compressed batch may be a retry of a stored one: release 0.1.0 accepted more
+		// An invalid compressed batch may be a retry of a stored one: old logs have more
 		// formats, and the check can be turned off. Only the partition knows, so the batch is
 		// submitted as invalid.
 		p.markInvalid(invalidRecord(err.Error(), status.LogStart))

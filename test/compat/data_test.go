@@ -159,7 +159,7 @@ func checkDirectories(t *testing.T, dir string, m *compat.Manifest, boot [16]byt
 	}
 	for name, topic := range m.Topics {
 		if topic.Configs["dedup.by"] != "" {
-			c.checkTopicScope(name, topic, restored)
+			c.checkTopicScope(name, topic)
 		}
 	}
 }
@@ -327,18 +327,14 @@ func (c checker) checkKeys(topic string, partition int32, p *compat.Partition) {
 	c.checkOffsets("after resends", topic, partition, p.LogStart, p.EndOffset)
 }
 
-// checkTopicScope finalizes the cluster, after which the release's keys must hold in a new partition.
-func (c checker) checkTopicScope(name string, topic *compat.Topic, restored bool) {
+// checkTopicScope sets dedup.scope=topic, after which the release's keys must hold in a new partition.
+func (c checker) checkTopicScope(name string, topic *compat.Topic) {
 	setScope := func() error {
 		altered, err := c.client.Admin.AlterTopicConfigs(c.ctx, []kadm.AlterConfig{{Name: "dedup.scope", Value: new("topic")}}, name)
 		if err != nil {
 			return err
 		}
 		return altered[0].Err
-	}
-	if !restored && c.want.Version3 == nil { // a restored cluster starts with the newest version
-		c.equal("error for topic scope before finalize", compat.Retry(c.ctx, setScope), kerr.InvalidConfig)
-		c.must("finalize", func() error { return c.client.Finalize(c.ctx) })
 	}
 	c.must("set topic scope", setScope)
 	added := int32(len(topic.Partitions))

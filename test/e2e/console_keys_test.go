@@ -173,30 +173,20 @@ func (c *console) checkPartitionScope() {
 	c.Click("dialog button", "Close")
 }
 
-// checkUnusualKeyStates makes the responses look like those of cluster version 2, and of
-// partitions without a leader.
+// checkUnusualKeyStates makes the responses look like those of partitions without a leader.
 func (c *console) checkUnusualKeyStates() {
 	const reload = `import("./console/lib/resources.js").then((m) => m.reloadAll())`
 	c.Eval(`window.realFetch = fetch,
 		window.fetch = async (url, options) => {
 			if (url.includes("idempotency-keys")) return Response.json({ error: { message: "no leader" } }, { status: 503 });
 			const response = await realFetch(url, options);
-			const changes = new Map([["totals", undefined], ["cluster_version", 2], ["leader", null], ["conflicts", null]]);
+			const changes = new Map([["leader", null]]);
 			const change = (name, value) => (changes.has(name) ? changes.get(name) : value);
 			return Response.json(JSON.parse(await response.text(), change), response);
 		}, `+reload, nil)
 	c.visit("topics/payments/keys?key=invoice-1")
-	c.mentions("#keys .figures", "duplicates and conflicts")
 	c.shows("#lookup :is(.notice, .empty p)", "no leader")
 	c.mentions("#summary", "has no leader, so the topic accepts no new idempotency key")
 	c.screenshot("lookup-failed")
-	c.visit("")
-	c.mentions("#conflicts", "Nodes 1, 2, and 3 count conflicts as known keys until upgraded.")
-	c.visit("topics")
-	c.Click("button", "Create topic")
-	c.Click("[name=recommended]", "")
-	c.mentions("dialog .notice", "this cluster has version 2. Upgrade all nodes, then run oncemq cluster finalize.")
-	c.screenshot("create-topic-version-2")
-	c.Click("dialog button", "Close")
 	c.Eval(`window.fetch = realFetch, `+reload, nil)
 }

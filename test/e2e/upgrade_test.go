@@ -3,11 +3,20 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
+	"os"
+	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -19,58 +28,140 @@ func buildRelease(t *testing.T, commit string) string {
 	return binary
 }
 
-// The nodes of a cluster at version 1 are rolled back to the previous release one by one, and
-// upgraded again. In every mix, each node serves admin requests, producers and consumer groups,
-// retention works, and nothing is lost.
-func TestRollbackAndUpgrade(t *testing.T) {
-	t.Parallel()
-	first, released := buildRelease(t, brokerproc.FirstRelease), buildRelease(t, brokerproc.SecondRelease)
-	c := startAtVersion1(t, first, brokerproc.ClusterConfig{Nodes: 3, Set: []string{"log.retention.check.interval.ms=200"}})
-	kept := replicatedTopic(t, c, nil)
-	for step, binary := range []string{released, released, released, oncemq(t), oncemq(t), oncemq(t)} {
-		restartWith(t, c, step%3, binary)
-		awaitFullISR(t, c, kept)
-		for node := range c.Nodes() {
-			record := fmt.Sprintf("step %d node %d\n", step, node+1)
-			mustRun(t, c.Node(node), record, "produce", kept.Name)
-			if got := mustRun(t, c.Node(node), "", "consume", kept.Name, "--group", "billing", "-e"); got != record {
-				t.Fatalf("the group read %q, want %q", got, record)
-			}
-			expireAndDelete(t, c, node)
-		}
+// restartWith stops a node if it runs, and starts it with a binary.
+func restartWith(t *testing.T, c *brokerproc.Cluster, node int, binary string) {
+	t.Helper()
+	select {
+	case <-c.Node(node).Done():
+	default:
+		terminate(t, c.Node(node))
 	}
-	if got := strings.Count(mustRun(t, c.Node(0), "", "consume", kept.Name, "-e"), "\n"); got != 18 {
-		t.Errorf("%d records, want 18", got)
+	noError(t, c.StartWith(node, func(cfg *brokerproc.Config) { cfg.Binary = binary }))
+}
+
+func wantExit(t *testing.T, b *brokerproc.Broker, code int, text string) {
+	t.Helper()
+	if got, err := waitExit(t, b); err != nil || got != code || !strings.Contains(b.Output(), text) {
+		_ = b.Kill()
+		t.Fatalf("exit code = %d (%v), want %d and %q:\n%s", got, err, code, text, b.Output())
 	}
 }
 
-// expireAndDelete creates, fills, expires and deletes a topic through one node. Each node leads one
-// of its partitions.
-func expireAndDelete(t *testing.T, c *brokerproc.Cluster, node int) {
+// A cluster of the last release is upgraded, rolled back and upgraded again, node by node and under load.
+// It has never been finalized since the first release founded it, so the first upgraded node does that.
+func TestRollbackAndUpgradeUnderLoad(t *testing.T) {
+	t.Parallel()
+	released, current := buildRelease(t, brokerproc.FifthRelease), oncemq(t)
+	c := startClusterWith(t, brokerproc.ClusterConfig{Binary: buildRelease(t, brokerproc.FirstRelease), Nodes: 3})
+	topic := replicatedTopic(t, c, nil)
+
+	// A node that skips the last release is told so, and keeps its directory as it was.
+	restartWith(t, c, 2, current)
+	eventually(t, func() (bool, string) {
+		return strings.Contains(c.Node(2).Output(), "upgrade them together"), "no advice to upgrade:\n" + c.Node(2).Output()
+	})
+	noError(t, c.Terminate(t.Context()))
+	for node := range c.Nodes() {
+		restartWith(t, c, node, released)
+	}
+	awaitFullISR(t, c, topic)
+	wantClusterVersion(t, c, metadata.Version1)
+
+	sent, stop := startNumberedLoad(t, c, topic)
+	for _, binary := range []string{current, released, current} {
+		for node := range c.Nodes() {
+			restartWith(t, c, node, binary)
+			awaitFullISR(t, c, topic)
+			wantClusterVersion(t, c, metadata.VersionMin)
+
+			before := sent.Load()
+			eventually(t, func() (bool, string) { return sent.Load() > before+10, "the producer makes no progress" })
+		}
+	}
+	mustRun(t, c.Node(0), "", "cluster", "finalize", "--yes")
+	stop()
+
+	var want strings.Builder
+	for n := range sent.Load() {
+		fmt.Fprintln(&want, n)
+	}
+	if got := mustRun(t, c.Node(0), "", "consume", topic.Name, "-e"); got != want.String() {
+		t.Errorf("the topic has %d records, want each of %d once and in order", strings.Count(got, "\n"), sent.Load())
+	}
+
+	restartWith(t, c, 0, released)
+	wantExit(t, c.Node(0), exitNewerFormat, "newer format")
+}
+
+func wantClusterVersion(t *testing.T, c *brokerproc.Cluster, want metadata.Version) {
 	t.Helper()
-	b := c.Node(node)
-	topic, err := dial(t, b).CreateReplicatedTopic("brief", 3, 3, nil)
-	if err != nil {
-		t.Fatal(err)
+	req := &kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: "test", ClientSoftwareVersion: "1"}
+	for node := range c.Nodes() {
+		resp, err := rawclient.Roundtrip[*kmsg.ApiVersionsResponse](dialNode(t, c, node), req)
+		noError(t, err)
+		if got := resp.FinalizedFeatures[0].MaxVersionLevel; got != int16(want) {
+			t.Fatalf("node %d has cluster version %d, want %d", node+1, got, want)
+		}
 	}
-	for partition := range 3 {
-		mustRun(t, b, "record\n", "produce", topic.Name, "-p", fmt.Sprint(partition))
-	}
-	mustRun(t, b, "", "topic", "alter", topic.Name, "--config", "retention.ms=1")
-	for partition := range int32(3) {
-		eventually(t, func() (bool, string) {
-			for _, address := range c.Addrs() {
-				conn, err := rawclient.Dial(address, rawclient.Options{Timeout: time.Second})
-				if err != nil {
-					continue
-				}
-				start, _, err := conn.Offsets(topic, partition)
-				if conn.Close(); err == nil && start == 1 {
-					return true, ""
-				}
+}
+
+// startNumberedLoad produces the numbers from 0 on until stop. sent counts the acknowledged ones.
+func startNumberedLoad(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic) (sent *atomic.Int64, stop func()) {
+	sent = new(atomic.Int64)
+	var load sync.WaitGroup
+	t.Cleanup(load.Wait) // after the client is closed
+
+	client := newFranz(t, c.Node(0), kgo.ProducerLinger(0), kgo.MetadataMinAge(100*time.Millisecond))
+	running, cancel := context.WithCancel(t.Context())
+	load.Go(func() {
+		for ; running.Err() == nil; sent.Add(1) {
+			record := &kgo.Record{Topic: topic.Name, Value: fmt.Append(nil, sent.Load())}
+			if err := client.ProduceSync(t.Context(), record).FirstErr(); err != nil && t.Context().Err() == nil {
+				t.Errorf("record %s: %v", record.Value, err)
 			}
-			return false, fmt.Sprintf("retention has not deleted the record of partition %d", partition)
-		})
+		}
+	})
+	return sent, func() {
+		cancel()
+		load.Wait()
 	}
-	mustRun(t, b, "", "topic", "delete", topic.Name, "--yes")
+}
+
+// Founders of two releases create a cluster at the older version. It cannot be finalized while the older
+// release runs. Afterward that release opens no data directory, and is no peer on the one that was skipped.
+func TestRollbackAndUpgradeOfMixedFounders(t *testing.T) {
+	t.Parallel()
+	released, current := buildRelease(t, brokerproc.FifthRelease), oncemq(t)
+	for _, old := range []int{0, 2} { // the first founder chooses the version
+		c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3})
+		for node := range c.Nodes() {
+			terminate(t, c.Node(node))
+			noError(t, os.RemoveAll(c.Config(node).Data))
+		}
+		restartWith(t, c, old, released)
+		restartWith(t, c, 1, current)
+		restartWith(t, c, 2-old, current)
+		awaitNodes(t, c)
+		topic := replicatedTopic(t, c, nil)
+		awaitFullISR(t, c, topic)
+		resp, err := rawclient.Roundtrip[*kmsg.UpdateFeaturesResponse](dialNode(t, c, 1), &kmsg.UpdateFeaturesRequest{Version: 1,
+			FeatureUpdates: []kmsg.UpdateFeaturesRequestFeatureUpdate{{Feature: "oncemq.version", MaxVersionLevel: int16(metadata.VersionMax), UpgradeType: 1}}})
+		noError(t, err)
+		if resp.ErrorCode == 0 || !strings.Contains(*resp.ErrorMessage, "upgrade it first") {
+			t.Fatalf("finalizing beside the older release: %+v, want the advice to upgrade", resp)
+		}
+
+		terminate(t, c.Node(old))
+		mustRun(t, c.Node(1), "", "cluster", "finalize", "--yes", "--without", strconv.Itoa(old+1))
+		restartWith(t, c, old, released)
+		eventually(t, func() (bool, string) {
+			return strings.Contains(c.Node(old).Output(), "upgrade oncemq on node"), "no advice to upgrade:\n" + c.Node(old).Output()
+		})
+		restartWith(t, c, old, current)
+		awaitNodes(t, c)
+		for node := range c.Nodes() {
+			restartWith(t, c, node, released)
+			wantExit(t, c.Node(node), exitNewerFormat, "newer format")
+		}
+	}
 }

@@ -53,7 +53,7 @@ func (v Values) Expiry() map[string]string {
 }
 
 // NotedExpiry returns the settings in the ExpiryNote of stored. It returns nil without a note, as for
-// a node that has run only releases up to 0.2.0.
+// a node that has never recorded its settings.
 func NotedExpiry(stored map[string]string) (noted map[string]string) {
 	_ = json.Unmarshal([]byte(stored[ExpiryNote]), &noted) // fails without a note
 	return noted

@@ -42,7 +42,7 @@ const (
 	KeyConflictDeadLetter
 )
 
-// The values that need cluster version 3.
+// Values of the settings above.
 const (
 	DeadLetter = "dead-letter" // of dedup.conflict
 	IgnoreCase = "ignore-case" // of dedup.header.match
@@ -108,21 +108,21 @@ type Keys struct {
 
 // keySettings are the topic settings behind Keys, sorted by name.
 var keySettings = []Setting{
-	{KeyBySetting, text, "none", 0, 0, dynamic, "", "Idempotency key of a record. A record whose key is known within dedup.scope is dropped. header: the header named by dedup.header. key: the record key, so later records with that key are dropped. content: record key and value. A compacted topic allows only header. Needs cluster version 2.",
+	{KeyBySetting, text, "none", 0, 0, dynamic, "", "Idempotency key of a record. A record whose key is known within dedup.scope is dropped. header: the header named by dedup.header. key: the record key, so later records with that key are dropped. content: record key and value. A compacted topic allows only header.",
 		putNumber(func(v *Values) *int { return &v.Keys.By })},
-	{KeyConflictSetting, text, "reject", 0, 0, dynamic, "", "What happens to a record with a known idempotency key and another payload. drop: it is acknowledged and not stored. reject: its batch fails with INVALID_RECORD (87). dead-letter: it is written to __dedup_conflicts and then acknowledged, which needs cluster version 3.",
+	{KeyConflictSetting, text, "reject", 0, 0, dynamic, "", "What happens to a record with a known idempotency key and another payload. drop: it is acknowledged and not stored. reject: its batch fails with INVALID_RECORD (87). dead-letter: it is written to __dedup_conflicts and then acknowledged.",
 		putNumber(func(v *Values) *int { return &v.Keys.Conflict })},
 	{keyHeaderSetting, text, "idempotency-key", 0, 0, dynamic, "", "Name of the header with the idempotency key. The last header of this name counts. With any dedup.by, the header also tells a retry from a batch that reuses its sequences.",
 		putText},
-	{KeyHeaderMatchSetting, text, IgnoreCase, 0, 0, dynamic, "", "How header names are compared with dedup.header. ignore-case: ASCII letters match in either case, and the exact spelling wins if both occur. It needs cluster version 3.",
+	{KeyHeaderMatchSetting, text, IgnoreCase, 0, 0, dynamic, "", "How header names are compared with dedup.header. ignore-case: ASCII letters match in either case, and the exact spelling wins if both occur.",
 		func(v *Values, n int64) { v.Keys.IgnoreCase = n == 1 }},
 	{KeysMaxSetting, long, "-1", -1, 10_000_000_000, dynamic, "", "Maximum number of idempotency keys per partition. The oldest keys are evicted first, even within their window. -1 means no limit, and needs cluster version 6; dedup.memory.bytes still bounds the memory.",
 		putKeysMax},
 	{KeyMissingSetting, text, "reject", 0, 0, dynamic, "", "What happens to a record whose idempotency key is absent or empty. store: it is stored unchecked. reject: its batch fails with INVALID_RECORD (87).",
 		func(v *Values, n int64) { v.Keys.RejectMissing = n == 1 }},
-	{PlacementSetting, text, "auto", 0, 0, dynamic, "", "Where the partitions are placed. together: all have the same replicas and preferred leader, so that dedup.scope=topic checks keys within one node. spread: they are spread over the nodes. auto: together if the topic was created with dedup.scope=topic at cluster version 4 or later, and no manual assignment spread it; otherwise as for any topic. The next rebalance applies a change, including the automatic one after a node joins. Leaders that a failover has split are gathered only with auto.leader.rebalance.enable, or by oncemq cluster rebalance --wait. together and spread need cluster version 4.",
+	{PlacementSetting, text, "auto", 0, 0, dynamic, "", "Where the partitions are placed. together: all have the same replicas and preferred leader, so that dedup.scope=topic checks keys within one node. spread: they are spread over the nodes. auto: together if the topic was created with dedup.scope=topic, and no manual assignment spread it; otherwise as for any topic. The next rebalance applies a change, including the automatic one after a node joins. Leaders that a failover has split are gathered only with auto.leader.rebalance.enable, or by oncemq cluster rebalance --wait.",
 		func(v *Values, n int64) { v.Keys.Placement = Placement(n) }},
-	{KeyScopeSetting, text, TopicScope, 0, 0, dynamic, "", "Where an idempotency key holds. partition: a copy that is sent to another partition is stored. topic: a key holds in all partitions, and no new key is accepted while one of them is unavailable. topic needs cluster version 3 and limits keys to 1,024 bytes. With dedup.by=content, partition is the default and the only value.",
+	{KeyScopeSetting, text, TopicScope, 0, 0, dynamic, "", "Where an idempotency key holds. partition: a copy that is sent to another partition is stored. topic: a key holds in all partitions, and no new key is accepted while one of them is unavailable. topic limits keys to 1,024 bytes. With dedup.by=content, partition is the default and the only value.",
 		func(v *Values, n int64) { v.Keys.TopicScope = n == 1 }},
 	{KeyWindowMinSetting, long, "900000", 0, keyWindowMaxMillis, dynamic, "", "Minimum age of a key that dedup.keys.max may evict. While all keys are younger, new ones get NOT_ENOUGH_REPLICAS (19). It cannot exceed dedup.window.ms.",
 		putDuration(func(v *Values) *time.Duration { return &v.Keys.WindowMin }, time.Millisecond)},
@@ -176,8 +176,7 @@ func (k Keys) Scope() string {
 }
 
 // MissingProtections returns the overrides without which a topic with these settings would store a
-// copy or lose a conflict. --idempotency-keys adds them where a topic has earlier defaults. They need
-// cluster version 3.
+// copy or lose a conflict. --idempotency-keys adds them where a topic has earlier defaults.
 func (k Keys) MissingProtections() map[string]string {
 	missing := map[string]string{}
 	if k.Conflict == KeyConflictDrop {

@@ -10,7 +10,6 @@
 //  2. An unknown name, a duplicate name or a value out of range is an error. The ranges are
 //     Kafka's; where this broker has a narrower limit, Values holds the limit.
 //  3. No duration in Values exceeds 100 years, so adding one to a time in any unit cannot overflow.
-//  4. Store writes only values that release 0.1.0 applies safely.
 //
 // An operator's NAME=VALUE becomes a field of Values. Dynamic changes are stored in the
 // cluster metadata, and each node applies them with Values.With and, per topic, Values.ForTopic.

@@ -22,7 +22,7 @@ const (
 	deadLetterPrefixSetting = "errors.deadletterqueue.topic.name.prefix"
 )
 
-// The settings of share groups that Kafka lacks. They need cluster version 5.
+// The settings of share groups that Kafka lacks.
 const (
 	// ShareBackoffSetting and ShareBackoffMaxSetting delay the next attempt of a record.
 	ShareBackoffSetting    = "share.retry.backoff.ms"
@@ -69,23 +69,23 @@ var shareOptionSettings = []Setting{
 		func(v *Values, n int64) { v.Share.CopyRecord = n == 1 }},
 	{DeadLetterTopicSetting, text, "", 0, 0, dynamic, "", "Topic for the records that a share group has rejected or has failed to process. It must exist, start with errors.deadletterqueue.topic.name.prefix and have errors.deadletterqueue.group.enable=true. The user that sets it needs WRITE on it and READ on the topics that the group reads, and failed records wait while that user lacks them. Empty: a rejected record is only skipped, and the attempts at the others do not end unless share.delivery.count.limit is set.",
 		putText},
-	{shareResetSetting, text, "earliest", 0, 0, dynamic, "", "Where a share group starts in the partitions that exist when it first subscribes to a topic. by_duration:PT1H starts with the records of the last hour. Partitions that are added later start at offset 0, and from cluster version 5 so do topics that are created or recreated later.",
+	{shareResetSetting, text, "earliest", 0, 0, dynamic, "", "Where a share group starts in the partitions that exist when it first subscribes to a topic. by_duration:PT1H starts with the records of the last hour. Partitions that are added later start at offset 0, and so do topics that are created or recreated later.",
 		putOffsetReset},
 	{shareIsolationSetting, text, "read_committed", 0, 0, dynamic, "", "read_committed: a share group skips aborted records, and waits for open transactions.",
 		func(v *Values, n int64) { v.Share.ReadCommitted = n == 1 }},
 	{"share.renew.acknowledge.enable", boolean, "true", 0, 0, dynamic, "", "Whether the members of a share group may renew their locks.",
 		func(v *Values, n int64) { v.Share.NoRenewal = n == 0 }},
-	{ShareBackoffSetting, integer, "5000", 0, math.MaxInt32, dynamic, "", "Delay before a released or expired record is delivered again. It doubles after each further attempt. Other records are delivered meanwhile. Needs cluster version 5.",
+	{ShareBackoffSetting, integer, "5000", 0, math.MaxInt32, dynamic, "", "Delay before a released or expired record is delivered again. It doubles after each further attempt. Other records are delivered meanwhile.",
 		putDuration(func(v *Values) *time.Duration { return &v.Share.Backoff }, time.Millisecond)},
-	{ShareBackoffMaxSetting, integer, "300000", 1, math.MaxInt32, dynamic, "", "Limit up to which the delay of share.retry.backoff.ms doubles. At or below that setting, every delay is the same as the first. Needs cluster version 5.",
+	{ShareBackoffMaxSetting, integer, "300000", 1, math.MaxInt32, dynamic, "", "Limit up to which the delay of share.retry.backoff.ms doubles. At or below that setting, every delay is the same as the first.",
 		putDuration(func(v *Values) *time.Duration { return &v.Share.BackoffMax }, time.Millisecond)},
-	{ShareFetchRecordsSetting, integer, "0", 0, math.MaxInt32, dynamic, "", "Maximum number of records that a member of a share group gets in one response, even if that splits a batch. A member has one response from each node at a time. 0: as many as the client asks for. Needs cluster version 5.",
+	{ShareFetchRecordsSetting, integer, "0", 0, math.MaxInt32, dynamic, "", "Maximum number of records that a member of a share group gets in one response, even if that splits a batch. A member has one response from each node at a time. 0: as many as the client asks for.",
 		putNumber(func(v *Values) *int { return &v.Share.FetchRecords })},
 }
 
 var deadLetterQueueSetting = Setting{
 	Name: DeadLetterQueueSetting, Type: boolean, Default: "false", Dynamic: dynamic,
-	Help: "Whether share groups may write their dead letters to this topic. max.message.bytes does not limit a single dead letter. Needs cluster version 4.",
+	Help: "Whether share groups may write their dead letters to this topic. max.message.bytes does not limit a single dead letter.",
 	put:  func(v *Values, n int64) { v.DeadLetterQueue = n == 1 },
 }
 

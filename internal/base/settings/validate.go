@@ -40,7 +40,7 @@ var choices = map[string][]string{
 // timestampTypes are the values of message.timestamp.type.
 var timestampTypes = []string{"CreateTime", LogAppendTime}
 
-// LogAppendTime is the value of message.timestamp.type that needs cluster version 2.
+// LogAppendTime is the value of message.timestamp.type by which the leader sets the timestamps.
 const LogAppendTime = "LogAppendTime"
 
 // rackAwareSelector is the default of replica.selector.class, for which Kafka's files have an empty

@@ -57,11 +57,7 @@ cannot be canceled. "oncemq node decommission --cancel" ends the moves of a deco
 }
 
 func (o cancelOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.ClusterAdmin) error {
-	var result adminapi.Cancellation
-	_, err := a.CurrentStatus(ctx, adminapi.StatusArguments{})
-	if err == nil {
-		result, err = cmdutil.Change(ctx, a, adminapi.CancelMoves, o.CancelArguments)
-	}
+	result, err := cmdutil.Change(ctx, a, adminapi.CancelMoves, o.CancelArguments)
 	if err != nil {
 		return fmt.Errorf("cancel moves: %w", err)
 	}

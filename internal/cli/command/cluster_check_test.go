@@ -98,9 +98,9 @@ func TestClusterCheckNamesMissingRights(test *testing.T) {
 
 func TestClusterCheckFindsUnfinalizedUpgrade(test *testing.T) {
 	t := mirrorTest{test}
-	at := " -b " + brokertest.Start(t, 1, smallInternalTopics, func(_ int, cfg *broker.Config) { cfg.Version1 = true }).Addr(1)
+	at := " -b " + brokertest.Start(t, 1, smallInternalTopics, func(_ int, cfg *broker.Config) { cfg.OldestVersion = true }).Addr(1)
 
-	t.want("cluster check"+at, exitFailure, `its version is 1, .*\n    oncemq cluster finalize`+regexp.QuoteMeta(at), "!Not checked")
+	t.want("cluster check"+at, exitFailure, `its version is 5, .*\n    oncemq cluster finalize`+regexp.QuoteMeta(at), "!Not checked")
 	t.want("topic create old"+at, 0)
 
 	t.want("cluster finalize --yes"+at, 0)

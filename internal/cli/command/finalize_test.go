@@ -10,7 +10,7 @@ import (
 
 func TestFinalizeListsTheNewDefaultsBeforeItAsks(test *testing.T) {
 	t := mirrorTest{test}
-	at := " -b " + brokertest.Start(t, 1, smallInternalTopics, func(_ int, cfg *broker.Config) { cfg.Version1 = true }).Addr(1)
+	at := " -b " + brokertest.Start(t, 1, smallInternalTopics, func(_ int, cfg *broker.Config) { cfg.OldestVersion = true }).Addr(1)
 
 	var listed []string
 	for _, d := range settings.EarlierDefaults() {

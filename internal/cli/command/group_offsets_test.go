@@ -235,7 +235,7 @@ func TestAddedPartitionOfAGroupWithoutMembersIsLagAndCanBeReset(t *testing.T) {
 func TestFinalizingMovesNoGroup(t *testing.T) {
 	inQueueTest(t, 1, func(q queueTest) {
 		q.cluster.StopAll()
-		old := func(_ int, cfg *broker.Config) { cfg.Listen, cfg.Version1 = q.brokers[0], true }
+		old := func(_ int, cfg *broker.Config) { cfg.Listen, cfg.OldestVersion = q.brokers[0], true }
 		q.cluster = brokertest.Start(q.T, 1, brokertest.OnNetwork(q.net), old, smallInternalTopics, brokertest.Settings("wal.bytes=0"))
 
 		q.want("topic create t -p 1", 0)

@@ -2,12 +2,9 @@ package command
 
 import (
 	"bytes"
-	"fmt"
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/cli/cmdutil"
-	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
 
@@ -60,8 +57,5 @@ func TestServeChecksListeners(t *testing.T) {
 		if (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || exitCode(err) != exitUsage) {
 			t.Errorf("serve %s: error = %v, want %q", arguments, err, want)
 		}
-	}
-	if code := exitCode(cmdutil.Failed(fmt.Errorf("SASL: %w", node.ErrNeedsVersion2))); code != exitUsage {
-		t.Errorf("exit code at cluster version 1 = %d, want %d", code, exitUsage)
 	}
 }

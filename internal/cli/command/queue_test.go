@@ -16,11 +16,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
-	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 )
 
 const createQueue = "group create w --share --topic t"
@@ -237,17 +235,6 @@ func TestGroupCreateDoesNotReplayRetries(t *testing.T) {
 		q.want(createQueue, 0)
 		q.work("w", "retry.w", 0, kgo.AckAccept)
 	})
-}
-
-func TestGroupCreateNeedsAFinalizedCluster(test *testing.T) {
-	t := mirrorTest{test}
-	at := " -b " + brokertest.Start(test, 1, smallInternalTopics, func(_ int, cfg *broker.Config) { cfg.Version1 = true }).Addr(1)
-	t.want("topic create t"+at, 0)
-	t.want(createQueue+at, exitFailure, "oncemq cluster finalize")
-	t.want("topic list"+at, 0, "!dlq", "!retry")
-
-	t.want("cluster finalize --yes"+at, 0)
-	t.want(createQueue+at, 0, "is ready")
 }
 
 func TestGroupCreateFollowsThePrefixAndTheStartSetting(t *testing.T) {

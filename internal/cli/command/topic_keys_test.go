@@ -12,7 +12,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -56,7 +55,7 @@ func TestIdempotencyKeysFlag(t *testing.T) {
 }
 
 func TestIdempotencyKeysFlagReplacesEarlierDefaults(t *testing.T) {
-	cluster := brokertest.Start(t, 1, func(_ int, cfg *broker.Config) { cfg.Version1 = true })
+	cluster := brokertest.Start(t, 1, func(_ int, cfg *broker.Config) { cfg.OldestVersion = true })
 	node, addr := cluster.Broker(1).Node(), cluster.Addr(1)
 	want := func(line, output string) {
 		t.Helper()
@@ -66,9 +65,6 @@ func TestIdempotencyKeysFlagReplacesEarlierDefaults(t *testing.T) {
 	}
 	const protected = "dedup.by=header, dedup.conflict=dead-letter, dedup.header.match=ignore-case, dedup.scope=topic\n"
 
-	if err := node.FinalizeTo(t.Context(), metadata.Version5, nil); err != nil {
-		t.Fatal(err)
-	}
 	want("topic create flagged --idempotency-keys", protected)
 	want("topic create chosen --idempotency-keys --config dedup.conflict=drop", "dedup.conflict=drop, dedup.header.match=ignore-case")
 	want("topic create strict --config dedup.by=header --config dedup.conflict=reject", "created")

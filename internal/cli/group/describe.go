@@ -43,7 +43,7 @@ A "missed" line names the offsets that retention or a trim deleted before a cons
 them. It is shown until the group commits a later offset.
 
 Transaction markers, aborted records and dropped duplicates are neither lag nor missed. A partition
-remembers its last 128 such offset gaps, from cluster version 4. Older ones count as records, and so
+remembers its last 128 such offset gaps. Older ones count as records, and so
 do offsets that compaction has removed. If a partition has an open transaction, a line gives its
 last stable offset, at which read_committed consumers wait.
 

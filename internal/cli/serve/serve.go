@@ -65,7 +65,7 @@ Listeners
       --listener host.listen=:29092 --listener host.advertise=localhost:29092
 
   A listener's keys are named like the flags above, and go under [listener.NAME] in the file. With
-  named listeners, --listen opens only if you give it. They and SASL need cluster version 2.
+  named listeners, --listen opens only if you give it.
 
   Give the founders of a cluster with SASL --bootstrap-user and --bootstrap-password-file. That user
   may do everything, and creates the others with "oncemq user create".
@@ -98,8 +98,7 @@ Clusters
     host d:  oncemq serve --listen d:9092 --peer-listen d:9192 --join a:9192,b:9192
 
   To replace a dead disk, run the same command on an empty one. It takes the place of the silent
-  node that has its peer address, or --node-id. With --cluster-id, that needs --join. A cluster
-  at cluster version 1 needs "oncemq cluster finalize" before it can add or replace a node.
+  node that has its peer address, or --node-id. With --cluster-id, that needs --join.
 
 Exit codes
   1  failure
@@ -107,7 +106,7 @@ Exit codes
   3  another process is using the data directory or a copy of it
   4  the data directory has a newer format
   5  the data directory has node-wide corruption, was replaced or is out of date; or it is empty,
-     which cluster version 1 and --cluster-id without --join do not allow
+     which --cluster-id without --join does not allow
 
 Configuration
   A flag can also be set by an environment variable (ONCEMQ_ and the flag in upper case, such as

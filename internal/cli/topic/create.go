@@ -45,7 +45,7 @@ records. A majority is always required.
 
 ` + keysHelp + `
 
-From cluster version 4 on, the partitions of a new topic with dedup.scope=topic get the same replicas
+The partitions of a new topic with dedup.scope=topic get the same replicas
 and leader, if racks and limits allow that. --config dedup.placement=spread spreads them.
 
 --like TOPIC copies the partition count, replication factor and topic-level settings of an existing

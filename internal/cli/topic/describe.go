@@ -62,8 +62,8 @@ learning the keys of their earlier records. There is a second table:
                     In JSON, this is "duplicates".
   CONFLICTS         Records with a known key and another payload, whether dropped or rejected.
 
-The leader's node counts the last two in memory, so they fall at a restart or a leader change. From
-cluster version 3 on, a third table has totals that survive both. It counts each acknowledged record
+The leader's node counts the last two in memory, so they fall at a restart or a leader change. A
+third table has totals that survive both. It counts each acknowledged record
 once, so a DROPPED record is either in TOTAL DUPLICATE or in TOTAL CONFLICTING:
 
   TOTAL STORED       Records with a new key.

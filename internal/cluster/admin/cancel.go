@@ -28,7 +28,7 @@ func (a *Admin) CancelMoves(ctx context.Context, arguments adminapi.CancelArgume
 }
 
 func (a *Admin) cancelOnce(ctx context.Context, arguments adminapi.CancelArguments) (adminapi.Cancellation, error) {
-	if err := a.requireVersion2(ctx); err != nil {
+	if err := a.client.ConfirmRetrying(ctx); err != nil {
 		return adminapi.Cancellation{}, err
 	}
 

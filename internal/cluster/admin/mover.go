@@ -65,7 +65,7 @@ func (a *Admin) RunMover(ctx context.Context) {
 
 func (m *mover) round(running context.Context) {
 	cluster := m.observe()
-	if cluster.View.Version() < metadata.Version2 || m.client.Leader() != transport.NodeID(m.node.NodeID()) || !m.client.LeaseValid() {
+	if m.client.Leader() != transport.NodeID(m.node.NodeID()) || !m.client.LeaseValid() {
 		m.withoutSpace.Store(0)
 		return
 	}

@@ -19,7 +19,7 @@ const movesPerCommand = metadata.PartitionsPerTopicMax
 // not at all. Errors are the rejections of metadata.Reassign; metadata.ErrInvalidAssignment if a
 // node would exceed its partition limit; and ctx's, after which the moves may start anyway.
 func (a *Admin) Reassign(ctx context.Context, moves []metadata.Move) error {
-	if err := cmp.Or(a.requireVersion2(ctx), a.checkRoomFor(moves)); err != nil {
+	if err := cmp.Or(a.client.ConfirmRetrying(ctx), a.checkRoomFor(moves)); err != nil {
 		return err
 	}
 	for some := range slices.Chunk(moves, movesPerCommand) {
@@ -33,7 +33,7 @@ func (a *Admin) Reassign(ctx context.Context, moves []metadata.Move) error {
 // ChangeNodeState changes a node's state. from is metadata.SetNodeState.From, and may be empty.
 // Errors are the rejections of that command, and ctx's, after which the state may change anyway.
 func (a *Admin) ChangeNodeState(ctx context.Context, node int32, from, to metadata.NodeState) error {
-	if err := a.requireVersion2(ctx); err != nil {
+	if err := a.client.ConfirmRetrying(ctx); err != nil {
 		return err
 	}
 	return a.client.Execute(ctx, &metadata.SetNodeState{Node: node, From: from, State: to})
@@ -43,7 +43,7 @@ func (a *Admin) ChangeNodeState(ctx context.Context, node int32, from, to metada
 // withoutSpace is how many more partitions would move if the disks had room. Errors are those of
 // Reassign.
 func (a *Admin) Rebalance(ctx context.Context, arguments adminapi.RebalanceArguments) (moves []metadata.Move, withoutSpace int, _ error) {
-	if err := a.requireVersion2(ctx); err != nil {
+	if err := a.client.ConfirmRetrying(ctx); err != nil {
 		return nil, 0, err
 	}
 
@@ -60,26 +60,11 @@ func (a *Admin) Rebalance(ctx context.Context, arguments adminapi.RebalanceArgum
 }
 
 // PlanReplicationFactor returns the moves that give a topic's partitions factor replicas, for
-// Reassign. Errors are metadata.ErrNotFinalized and those of moveplan.ChangeFactor.
+// Reassign. Errors are those of moveplan.ChangeFactor.
 func (a *Admin) PlanReplicationFactor(ctx context.Context, topic *metadata.Topic, factor int) ([]metadata.Move, error) {
 	cluster := a.clusterForPlans()
-	if cluster.View.Version() < metadata.Version2 {
-		return nil, metadata.ErrNotFinalized
-	}
-
 	a.measure(ctx, &cluster)
 	return moveplan.ChangeFactor(cluster, topic, factor)
-}
-
-// requireVersion2 confirms the metadata and checks its version.
-func (a *Admin) requireVersion2(ctx context.Context) error {
-	if err := a.client.ConfirmRetrying(ctx); err != nil {
-		return err
-	}
-	if a.node.Topics().Version() < metadata.Version2 {
-		return metadata.ErrNotFinalized
-	}
-	return nil
 }
 
 // checkRoomFor fails if the wanted replicas would take a node above its partition limit.

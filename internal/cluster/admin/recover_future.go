@@ -63,12 +63,8 @@ func (r *recovery) openTransactions() (records []adminapi.RecordsFrom) {
 // stableOffset returns the offset below which a replica knows its records to be committed, and their
 // transactions to have ended.
 func (r *recovery) stableOffset(s survey.Replica) batch.Offset {
-	_, transactions := r.View.ByName(metadata.TransactionsTopic)
-	switch {
-	case !transactions:
-		return s.HighWatermark
-	case s.LastStable == nil:
-		return 0
+	if _, transactions := r.View.ByName(metadata.TransactionsTopic); transactions {
+		return s.LastStable
 	}
-	return *s.LastStable
+	return s.HighWatermark
 }

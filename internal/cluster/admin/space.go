@@ -6,7 +6,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/moveplan"
-	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 )
 
@@ -30,25 +29,11 @@ func (a *Admin) measure(ctx context.Context, c *moveplan.Cluster) nodeReports {
 	c.Bytes = sizes.Largest()
 	c.Disks = map[int32]moveplan.Disk{}
 	for node, report := range reports {
-		if room, ok := copyRoom(report); ok {
-			c.Disks[node] = moveplan.Disk{Room: room, Stored: sizes[node], Waiting: report.WaitingCopies}
+		if report.CopyRoom != nil {
+			c.Disks[node] = moveplan.Disk{Room: *report.CopyRoom, Stored: sizes[node], Waiting: report.WaitingCopies}
 		}
 	}
 	return reports
-}
-
-// oldNodeKeepsFree is the default low-water mark and the largest copy margin. A node of release 0.3.0
-// reports only its free space, of which a small disk keeps half.
-const oldNodeKeepsFree = 256<<20 + 4<<30
-
-func copyRoom(report peercall.Report) (bytes int64, ok bool) {
-	switch {
-	case report.CopyRoom != nil:
-		return *report.CopyRoom, true
-	case report.FreeBytes != nil:
-		return *report.FreeBytes - min(oldNodeKeepsFree, *report.FreeBytes/2), true
-	}
-	return 0, false
 }
 
 // mayHaveBacklog reports whether moveplan.FindBacklog could find anything. It makes no calls.

@@ -68,14 +68,7 @@ func (a *Admin) Status(ctx context.Context, arguments adminapi.StatusArguments) 
 
 // describeNodes returns the nodes without their counts of replicas.
 func (a *Admin) describeNodes(view *metadata.View, reports nodeReports) []adminapi.Node {
-	members := slices.Clone(view.Nodes())
-	if view.Version() == metadata.Version1 {
-		members = []metadata.Node{{ID: a.node.NodeID(), Address: a.cfg.PeerAddress, State: metadata.NodeActive}}
-		for _, p := range a.node.Peers() {
-			members = append(members, metadata.Node{ID: int32(p.ID), Address: p.Address, State: metadata.NodeActive})
-		}
-		slices.SortFunc(members, func(a, b metadata.Node) int { return int(a.ID - b.ID) })
-	}
+	members := view.Nodes()
 	nodes, brokers := make([]adminapi.Node, len(members)), a.node.Brokers()
 	for i, m := range members {
 		nodes[i] = adminapi.Node{ID: m.ID, PeerAddress: m.Address, State: adminapi.NodeState(m.State)}

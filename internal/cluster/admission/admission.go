@@ -122,8 +122,8 @@ func (ad *Admitter) command(
 ) (metadata.Command, error) {
 	wanted := int32(a.Node)
 	switch node, admitted := view.NodeByDisk(a.Disk); {
-	case view.Version() < metadata.Version2:
-		return nil, metadata.ErrNotFinalized
+	case view.Version() < metadata.VersionMin:
+		return nil, errors.New("the cluster is still starting")
 	case view.DiskRetired(a.Disk):
 		return nil, fmt.Errorf("%w: the cluster has retired this one; empty it and start again", bootstrap.ErrEmptied)
 	case admitted && wanted != 0 && wanted != node.ID:
@@ -328,7 +328,7 @@ func (ad *Admitter) retireIfNotVoting(
 }
 
 // retireSurveyedDisk retires the disk that a node has in view. Another application may have given
-// the node a new disk during the surveys, and below cluster version 3 the command does not notice.
+// the node a new disk during the surveys.
 func (ad *Admitter) retireSurveyedDisk(ctx context.Context, view *metadata.View, node int32) error {
 	surveyed, _ := view.Node(node)
 	retired := errors.New("the disk is retired already")

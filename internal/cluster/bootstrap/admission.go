@@ -99,7 +99,7 @@ func (i *Identity) handleApplication(a *Application) []byte {
 // check verifies an application before the node with the identity own decides on it.
 func (a *Application) check(own *identityRecord) error {
 	switch {
-	case !own.bootstrapped() || own.Cluster != a.Cluster || own.Version < version2:
+	case !own.bootstrapped() || own.Cluster != a.Cluster || own.Version < versionMin:
 		return fmt.Errorf("this node is not a finalized member of cluster %s", FormatClusterID(a.Cluster))
 	case a.Disk == metadata.ID{} || a.Node > math.MaxInt32:
 		return fmt.Errorf("%w: invalid node %d or disk %x", ErrJoin, a.Node, a.Disk)
@@ -190,25 +190,14 @@ func (a *applicant) rejected(reason *remoteError) (wait, error) {
 }
 
 // chooseMembers returns the results of nodes that can admit this one. It fails if their cluster is
-// ambiguous, unexpected or at version 1.
+// ambiguous or unexpected.
 func (a *applicant) chooseMembers(results []peerResult) ([]peerResult, error) {
 	members := slices.DeleteFunc(slices.Clone(results), func(t peerResult) bool { return !t.knowsCluster() })
 	found := identityrules.Found{Want: a.cfg.ClusterID}
 	for _, t := range members {
 		found.Seeds = append(found.Seeds, identityrules.Seed{Address: t.address, Cluster: FormatClusterID(t.resp.Cluster)})
 	}
-	if err := a.cfg.refusal(found); err != nil {
-		return nil, err
-	}
-
-	// A cluster at version 1 can admit nobody.
-	members = slices.DeleteFunc(members, func(t peerResult) bool { return t.resp.Version < version2 })
-	old := slices.IndexFunc(results, func(t peerResult) bool { return t.knowsCluster() || t.err == errFirstRelease })
-	if len(members) == 0 && old >= 0 {
-		return nil, fmt.Errorf("%w: %s is at cluster version 1; upgrade all nodes and run `oncemq cluster finalize` first",
-			ErrJoin, results[old].address)
-	}
-	return members, nil
+	return members, a.cfg.refusal(found)
 }
 
 // prepare makes the disk ID durable, so that a restarted node repeats its application, and keeps a

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -25,7 +24,7 @@ func (f *testNetwork) withOlderRelease(older string, version int) RequestFunc {
 }
 
 func TestOlderReleaseAmongFoundersKeepsItsVersion(t *testing.T) {
-	for old := version2; old < versionMax; old++ {
+	for old := versionMin; old < versionMax; old++ {
 		synctest.Test(t, func(t *testing.T) {
 			f := newTestNetwork(t, 32)
 			first := reached(f.mustStart(memfs.New(), three[0]))
@@ -40,45 +39,29 @@ func TestOlderReleaseAmongFoundersKeepsItsVersion(t *testing.T) {
 	}
 }
 
-// A founder of release 0.1.0 neither helps to create a cluster nor admits a node.
-func TestFirstReleaseAmongFounders(t *testing.T) {
+// A founder that does not support versionMin neither helps to create a cluster nor admits a node.
+func TestTooOldFounderIsWaitedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestNetwork(t, 30)
-		send := f.withOlderRelease(three[2], version1)
+		send := f.withOlderRelease(three[2], versionMin-1)
 		first := reached(f.mustStart(memfs.New(), three[0]))
 		f.mustStart(memfs.New(), three[1])
 		f.mustStart(memfs.New(), three[2])
-		var waiting string
-		first.cfg.OnWaiting = func(reason string) { waiting = reason }
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		if err := first.Bootstrap(ctx, send); err == nil || !strings.Contains(waiting, "upgrade all nodes to 0.2.0 first") {
-			t.Fatalf("Bootstrap = %v while %q, want it to wait for an upgrade", err, waiting)
-		}
 		cfg := f.config(memfs.New(), "h4:9192", nil)
 		cfg.Join = three[2:]
 		joiner, err := OpenIdentity(cfg)
-		if err == nil {
-			err = joiner.Bootstrap(t.Context(), send)
+		if err != nil {
+			t.Fatal(err)
 		}
-		if !errors.Is(err, ErrJoin) || !strings.Contains(err.Error(), "oncemq cluster finalize") {
-			t.Errorf("join = %v, want ErrJoin that names finalize", err)
-		}
-	})
-}
 
-// A founder that is rolled back before it has adopted a cluster at version 2 does not learn of it.
-func TestFirstReleaseCannotAdoptVersion2(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newTestNetwork(t, 31)
-		first, second := reached(f.mustStart(memfs.New(), three[0])), f.mustStart(memfs.New(), three[1])
-		f.mustStart(memfs.New(), three[2])
-		if err := first.Bootstrap(t.Context(), f.send); err != nil || !first.CreatedFinalized() {
-			t.Fatalf("Bootstrap = %v, want a cluster at version 2", err)
-		}
-		want := `{"version":1,"refused":"node 2 runs ` + transport.FirstReleaseAdvice + `"}`
-		if got := first.HandleRequest(mustMarshal(second.record)); string(got) != want {
-			t.Errorf("response = %s, want %s", got, want)
+		for _, i := range []*Identity{first, joiner} {
+			var waiting string
+			i.cfg.OnWaiting = func(reason string) { waiting = reason }
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			err := i.Bootstrap(ctx, send)
+			if cancel(); err == nil || !strings.Contains(waiting, "upgrade them together") {
+				t.Errorf("Bootstrap = %v while %q, want it to wait for an upgrade", err, waiting)
+			}
 		}
 	})
 }

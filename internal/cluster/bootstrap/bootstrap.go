@@ -45,12 +45,12 @@ func (r identityRecord) encodeRequest(version int) []byte {
 }
 
 // poll sends the identity r to a peer and returns the response. A peer of an older release gets the
-// request again, with a version that it can decode.
+// request again with a lower version, down to versionMin.
 func (r identityRecord) poll(ctx context.Context, send RequestFunc, address string) ([]byte, error) {
 	for version := versionMax; ; version-- {
 		b, err := send(ctx, address, r.encodeRequest(version))
 		var resp rejection
-		if err != nil || version == version2 || json.Unmarshal(b, &resp) != nil || !rejectsVersion(resp.Rejected, version) {
+		if err != nil || version == versionMin || json.Unmarshal(b, &resp) != nil || !rejectsVersion(resp.Rejected, version) {
 			return b, err
 		}
 	}
@@ -89,10 +89,10 @@ func (h *firstFounderDisks) only(disk metadata.ID) bool {
 	return !h.other && (h.disk == metadata.ID{} || h.disk == disk)
 }
 
-// errFirstRelease means that a peer cannot decode requests of version 2.
-var errFirstRelease = errors.New("it runs " + transport.FirstReleaseAdvice)
+// errOldRelease means that a peer cannot decode requests of versionMin.
+var errOldRelease = errors.New("it runs " + transport.OldReleaseAdvice)
 
-// parseResponse decodes and validates a response. A rejection is a *remoteError or errFirstRelease.
+// parseResponse decodes and validates a response. A rejection is a *remoteError or errOldRelease.
 func parseResponse(b []byte) (*identityRecord, error) {
 	if len(b) > identityBytesMax {
 		return nil, fmt.Errorf("response of %d bytes is too large", len(b))
@@ -101,8 +101,8 @@ func parseResponse(b []byte) (*identityRecord, error) {
 	if err := decodeVersioned(b, &resp); err != nil {
 		return nil, fmt.Errorf("malformed response: %w", err)
 	}
-	if rejectsVersion(resp.Rejected, version2) {
-		return nil, errFirstRelease
+	if rejectsVersion(resp.Rejected, versionMin) {
+		return nil, errOldRelease
 	}
 	if resp.Rejected != "" {
 		return nil, fmt.Errorf("request rejected: %w", newRemoteError(resp.Rejected, resp.Code))
@@ -120,17 +120,15 @@ func (i *Identity) decodeResponse(b []byte, node uint32) (*identityRecord, error
 	switch {
 	case err != nil:
 		return nil, err
-	case node == 0 && !resp.bootstrapped():
+	case resp.bootstrapped():
+		return resp, nil // a member may have moved to any address
+	case node == 0:
 		return nil, errors.New("has not joined a cluster yet")
-	case node == 0, resp.bootstrapped() && resp.Version >= version2:
-		return resp, nil // addresses can change at version 2
 	case !slices.Equal(resp.Founders, i.cfg.Founders):
 		return nil, fmt.Errorf("founder lists differ: the peer has %s, this node has %s",
 			formatFounders(resp.Founders), formatFounders(i.cfg.Founders))
 	case resp.Node != node:
 		return nil, fmt.Errorf("peer identifies as founder %d", resp.Node)
-	case resp.bootstrapped() && !resp.ownsDisk():
-		return nil, errors.New("peer's disk ID differs from the one recorded at bootstrap")
 	}
 	return resp, nil
 }
@@ -195,13 +193,9 @@ func (i *Identity) Bootstrap(ctx context.Context, send RequestFunc) error {
 	return nil
 }
 
-// createAlone creates the cluster of a single node, which has no identity file at version 1.
+// createAlone creates the cluster of a single node.
 func (i *Identity) createAlone() (err error) {
-	if i.cfg.Version1 {
-		return nil
-	}
-
-	next := identityRecord{Version: versionMax, Node: 1}
+	next := identityRecord{Version: i.cfg.version(), Node: 1}
 	if next.Disk, err = i.randomID(); err != nil {
 		return err
 	}
@@ -292,7 +286,6 @@ func (i *Identity) decide(results []peerResult) (waiting wait, apply bool, err e
 	}
 
 	// An existing cluster always comes before a new one.
-	var other *identityRecord // the newest of a cluster that was created without this disk
 	for _, t := range results {
 		switch {
 		case !t.knowsCluster():
@@ -301,18 +294,12 @@ func (i *Identity) decide(results []peerResult) (waiting wait, apply bool, err e
 		case slices.Equal(t.resp.Founders, own.Founders) && t.resp.Disks[own.Node-1] == own.Disk:
 			waiting, err = i.adoptCluster(t.resp)
 			return waiting, false, err
-		case other == nil || t.resp.Version > other.Version:
-			other = t.resp
 		}
 	}
 
-	switch {
-	case other != nil && other.Version == version1 && slices.Equal(other.Founders, own.Founders):
-		return wait{}, false, fmt.Errorf("%w: %s is empty, but cluster %s knows node %d with another data directory, "+
-			"and cannot replace a disk at version 1: upgrade the other nodes, "+
-			"run `oncemq cluster finalize --without %[4]d` and start this node again",
-			ErrEmptied, i.cfg.Dir, FormatClusterID(other.Cluster), own.Node)
-	case other != nil || i.found != metadata.ID{} || i.cfg.ClusterID != "":
+	// Any other cluster was created without this disk.
+	exists := slices.ContainsFunc(results, func(t peerResult) bool { return t.knowsCluster() })
+	if exists || i.found != (metadata.ID{}) || i.cfg.ClusterID != "" {
 		return wait{}, true, nil
 	}
 

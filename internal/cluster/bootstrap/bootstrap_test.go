@@ -81,8 +81,6 @@ type testNetwork struct {
 	rng  *seededRand
 	loss int // percentage of requests, and of responses, that are lost
 	log  *logBuffer
-	// version1 makes the founders create their cluster at version 1.
-	version1 bool
 
 	mu    sync.Mutex
 	alive map[string]*Identity
@@ -95,8 +93,8 @@ func newTestNetwork(t testing.TB, seed uint64) *testNetwork {
 func (f *testNetwork) config(fs vfs.FS, self string, list []string) IdentityConfig {
 	return IdentityConfig{
 		FS: fs, Dir: "var/data", Random: newSeededRand(uint64(f.rng.below(1<<62, "ids of "+self))), Self: self, Founders: list,
-		Logger: slog.New(slog.NewTextHandler(f.log, nil)).With("self", self), Version1: f.version1,
-		Admit: func(Application) (Admission, error) { return Admission{}, ErrEmptied },
+		Logger: slog.New(slog.NewTextHandler(f.log, nil)).With("self", self),
+		Admit:  func(Application) (Admission, error) { return Admission{}, ErrEmptied },
 	}
 }
 
@@ -279,7 +277,7 @@ func TestBootstrapWithCrashes(t *testing.T) {
 
 func bootstrapWithCrashes(t *testing.T, seed uint64) {
 	f := newTestNetwork(t, seed)
-	f.loss, f.version1 = f.rng.below(40, "loss"), seed%4 < 2
+	f.loss = f.rng.below(40, "loss")
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	var known clusterLog
@@ -316,30 +314,6 @@ func mustBootstrap(t *testing.T, f *testNetwork, disks []*memfs.FS) {
 		})
 	}
 	all.Wait()
-}
-
-// At version 1, a founder that has lost its data directory cannot rejoin, and the first founder
-// creates no second cluster.
-func TestEmptiedDiskIsRejected(t *testing.T) {
-	for at, self := range three {
-		t.Run(self, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				f := newTestNetwork(t, 2)
-				f.version1 = true
-				disks := []*memfs.FS{memfs.New(), memfs.New(), memfs.New()}
-				mustBootstrap(t, f, disks)
-				i := f.mustStart(memfs.New(), self)
-				err := i.Bootstrap(t.Context(), f.send)
-				want := fmt.Sprintf("knows node %d with another data directory", at+1)
-				if !errors.Is(err, ErrEmptied) || !strings.Contains(err.Error(), want) || i.Bootstrapped() {
-					t.Errorf("Bootstrap = %v, want ErrEmptied with %q", err, want)
-				}
-				if !strings.Contains(f.log.String(), "rejected bootstrap request") {
-					t.Error("no peer logged the rejection")
-				}
-			})
-		})
-	}
 }
 
 // Nodes with different founder lists form no cluster, and each logs both lists.
@@ -444,8 +418,9 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		{[]byte(`{"version":99}`), "by a newer version of oncemq: 99"},
 		{[]byte(`{"version":1,"color":1}`), "unknown field"},
 		{change(second.record, func(r *identityRecord) { r.Node = 4 }), "node 4 of 3 founders"},
-		{change(second.record, func(r *identityRecord) { r.Version, r.Node = version2, 1 }), "two nodes were started as founder 1"},
-		{change(second.record, func(r *identityRecord) { r.Version, r.Founders = version2, three[:2] }), "founder lists differ"},
+		{change(second.record, func(r *identityRecord) { r.Version, r.Node = versionMin, 1 }), "two nodes were started as founder 1"},
+		{change(second.record, func(r *identityRecord) { r.Version, r.Founders = versionMin, three[:2] }), "founder lists differ"},
+		{second.record.encodeRequest(versionMin - 1), "upgrade them together"},
 	} {
 		_, err := second.decodeResponse(first.HandleRequest(c.request), 1)
 		if err == nil || !strings.Contains(err.Error(), "request rejected") || !strings.Contains(err.Error(), c.want) {
@@ -462,7 +437,6 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		{change(second.record, func(r *identityRecord) { r.Disk = metadata.ID{} }), "invalid response"},
 		{change(second.record, func(r *identityRecord) { r.Node = 3 }), "identifies as founder 3"},
 		{change(second.record, func(r *identityRecord) { r.Founders = three[:2] }), "founder lists differ"},
-		{change(second.record, func(r *identityRecord) { r.Cluster, r.Disks = metadata.ID{1}, disks }), "disk ID differs"},
 		{change(second.record, func(r *identityRecord) { r.Cluster, r.Disks = metadata.ID{1}, disks[:2] }), "2 disks for 3"},
 	} {
 		if _, err := first.decodeResponse(c.resp, 2); err == nil || !strings.Contains(err.Error(), c.want) {

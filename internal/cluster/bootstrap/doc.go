@@ -40,8 +40,8 @@
 // creators must report being blank during the other's round and before its own creation, but a
 // process has one list, so each creation would precede the other.
 //
-// The cluster starts at version 2 if every founder reported support for it, and each adopts that
-// version with the cluster ID. A blank node that finds such a cluster, and whose disk is not among
+// The cluster starts at the highest version that every founder has reported, and each adopts that
+// version with the cluster ID. A blank node that finds an existing cluster, and whose disk is not among
 // the founders', applies for admission: as a new node, or in place of a silent one. A member commits
 // the decision to the metadata under the applicant's durable disk ID, so after a crash on either
 // side the same application gets the same result. The applicant writes its identity before its state

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -41,8 +40,8 @@ func (i *Identity) ForkID(name string) ([16]byte, error) {
 	if name == "" {
 		return [16]byte{}, errors.New("a fork needs a name")
 	}
-	if !i.Bootstrapped() || !i.Finalized() {
-		return [16]byte{}, fmt.Errorf("%w, and copy the directories again", metadata.ErrNotFinalized)
+	if i.Version() == metadata.Version1 { // its nodes cannot move to other addresses
+		return [16]byte{}, errors.New("the directory has cluster version 1: start the original with this release, and copy it again")
 	}
 	origin := i.Origin()
 	sum := sha256.Sum256(slices.Concat(origin[:], []byte(name)))

@@ -97,9 +97,6 @@ func (i *Identity) MultiNode() bool {
 	return r.multiNode()
 }
 
-// Finalized reports whether release 0.1.0 rejects the data directory.
-func (i *Identity) Finalized() bool { return i.read().Version >= version2 }
-
 // Version returns the cluster version that a release must support to open the data directory.
 func (i *Identity) Version() metadata.Version { return metadata.Version(i.read().Version) }
 
@@ -130,6 +127,19 @@ func (i *Identity) Peers() []Peer {
 	return peers
 }
 
+// Founders returns the founders of a bootstrapped cluster, as they were at its creation.
+func (i *Identity) Founders() []metadata.Founder {
+	r := i.read()
+	founders := make([]metadata.Founder, len(r.Disks))
+	for at, disk := range r.Disks {
+		founders[at] = metadata.Founder{Node: int32(at) + 1, Disk: disk}
+	}
+	for at, address := range r.Founders { // a single node has none
+		founders[at].Address = address
+	}
+	return founders
+}
+
 // Finalize durably raises the identity to a version, which cannot be undone. It does nothing the
 // second time. The state file must exist, and cluster is its cluster ID.
 func (i *Identity) Finalize(version metadata.Version, cluster [16]byte) (err error) {
@@ -150,7 +160,7 @@ func (i *Identity) Finalize(version metadata.Version, cluster [16]byte) (err err
 }
 
 // MarkGrown durably records that the cluster is about to get another node. From then on the data
-// directory needs a peer listener. It must not be called before Finalized.
+// directory needs a peer listener.
 func (i *Identity) MarkGrown() error {
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -29,8 +30,8 @@ type IdentityConfig struct {
 	Node uint32
 	// ClusterID, if set, is the only cluster that a blank node joins. It creates none.
 	ClusterID string
-	// Version1 makes a new cluster start at version 1, like one that release 0.1.0 created.
-	Version1 bool
+	// OldestVersion makes a new cluster start at metadata.VersionMin.
+	OldestVersion bool
 	// Admit decides on the application of another node. Its errors are sent to the applicant, which
 	// gives up on ErrJoin, ErrEmptied or a lasting ErrNodeRunning, and otherwise applies again.
 	Admit func(Application) (Admission, error)
@@ -57,8 +58,8 @@ func (cfg *IdentityConfig) mayFound() identityrules.Decision {
 
 // version returns the highest version at which this node creates a cluster.
 func (cfg *IdentityConfig) version() int {
-	if cfg.Version1 {
-		return version1
+	if cfg.OldestVersion {
+		return versionMin
 	}
 	return versionMax
 }
@@ -223,17 +224,17 @@ func (i *Identity) openBlank(stored *identityRecord) (err error) {
 	return i.write(blank)
 }
 
-// ReadIdentity returns the identity of a data directory that has a state file, for inspection and Fork.
-// It changes nothing. Errors are those of OpenIdentity.
+// ReadIdentity returns the identity of a data directory that has a state file, for the commands that
+// work on a stopped node. It changes nothing. Errors are those of OpenIdentity.
 func ReadIdentity(fsys vfs.FS, dir string) (*Identity, error) {
 	record, err := readIdentity(fsys, dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return &Identity{record: identityRecord{Version: version1, Node: 1}}, nil
+		record = &identityRecord{Version: version1, Node: 1}
 	case err != nil:
 		return nil, err
 	}
-	i := &Identity{cfg: IdentityConfig{FS: fsys, Dir: dir}}
+	i := &Identity{cfg: IdentityConfig{FS: fsys, Dir: dir, Random: rand.Reader}}
 	i.setRecord(*record)
 	return i, nil
 }

@@ -31,6 +31,7 @@ const (
 const (
 	version1   = 1
 	version2   = 2
+	versionMin = int(metadata.VersionMin) // of a new cluster, and of one that admits a node
 	versionMax = int(metadata.VersionMax)
 )
 

@@ -35,17 +35,17 @@ func (i *Identity) HandleRequest(b []byte) []byte {
 	own := i.record.public()
 	requester := &req.identityRecord
 	switch {
-	case own.bootstrapped() && (requester.Node == 0 || min(own.Version, requester.Version) >= version2):
+	case own.bootstrapped():
 		return mustMarshal(own) // whatever the requester's list, it may apply for admission
 	case i.found != metadata.ID{}:
 		return reject(fmt.Errorf("this node waits for admission to cluster %s", FormatClusterID(i.found)), "")
-	case !own.bootstrapped() && (requester.Node == 0 || own.Node == 0 || i.cfg.ClusterID != ""):
+	case requester.Node == 0 || own.Node == 0 || i.cfg.ClusterID != "":
 		return reject(errors.New("this node has not joined a cluster yet"), "")
 	}
 	return i.respondToFounder(requester)
 }
 
-// respondToFounder responds to the poll of a founder. The caller holds mu.
+// respondToFounder is a blank founder's response to the poll of another. The caller holds mu.
 func (i *Identity) respondToFounder(requester *identityRecord) []byte {
 	err := i.checkRequester(requester)
 	if err == nil {
@@ -58,22 +58,16 @@ func (i *Identity) respondToFounder(requester *identityRecord) []byte {
 	i.reached = true
 
 	// The report that this node is blank lets the first founder create a cluster.
-	resp := i.record.public()
-	if !resp.bootstrapped() {
-		if d := i.cfg.mayFound(); d != (identityrules.Decision{}) {
-			return reject(cmp.Or(d.Refusal, errors.New(d.Wait)), "")
-		}
-		resp.Version = min(i.cfg.version(), requester.Version)
-		if requester.Node == 1 {
-			i.blankReportedTo.add(requester.Disk)
-		}
+	if d := i.cfg.mayFound(); d != (identityrules.Decision{}) {
+		return reject(cmp.Or(d.Refusal, errors.New(d.Wait)), "")
 	}
+	if requester.Node == 1 {
+		i.blankReportedTo.add(requester.Disk)
+	}
+	delete(i.lastRejection, requester.Node)
 
-	if resp.bootstrapped() && resp.Disks[requester.Node-1] != requester.Disk {
-		i.logRejection(requester, "data directory is empty or differs from the one used at bootstrap")
-	} else {
-		delete(i.lastRejection, requester.Node)
-	}
+	resp := i.record.public()
+	resp.Version = min(i.cfg.version(), requester.Version)
 	return mustMarshal(resp)
 }
 
@@ -84,7 +78,7 @@ type rejection struct {
 	Code     string `json:"code,omitempty"`
 }
 
-// reject encodes a rejection. Without a code, release 0.1.0 can decode it.
+// reject encodes a rejection. Its version is the lowest, so that every requester can decode it.
 func reject(reason error, code string) []byte {
 	return mustMarshal(rejection{Version: version1, Rejected: reason.Error(), Code: code})
 }
@@ -108,8 +102,8 @@ func decodeRequest(b []byte) (*request, error) {
 
 func (i *Identity) checkRequester(requester *identityRecord) error {
 	switch {
-	case requester.Version == version1:
-		return fmt.Errorf("node %d runs %s", requester.Node, transport.FirstReleaseAdvice)
+	case requester.Version < versionMin:
+		return fmt.Errorf("node %d runs %s", requester.Node, transport.OldReleaseAdvice)
 	case !slices.Equal(requester.Founders, i.record.Founders):
 		return fmt.Errorf("founder lists differ: node %d has %s, node %d has %s",
 			requester.Node, formatFounders(requester.Founders), i.record.Node, formatFounders(i.record.Founders))

@@ -16,8 +16,21 @@ import (
 // ReadTopics replays the metadata log, up to the first corruption if there is any.
 func (d *Dir) ReadTopics() (*metadata.View, error) { return d.replayMetadata(raftlog.ReadGroup) }
 
-// replayMetadata replays the entries of the metadata log that read visits.
-func (d *Dir) replayMetadata(read func(raftlog.Config, func(seglog.Entry) error) (snapshot.Snapshot, error)) (*metadata.View, error) {
+// ReadFinalizedTopics is ReadTopics with at least metadata.VersionMin, as after the next start.
+func (d *Dir) ReadFinalizedTopics() (*metadata.View, error) {
+	return d.replayMetadata(raftlog.ReadGroup, d.finalizeCommand())
+}
+
+// finalizeCommand returns the encoded command that raises the metadata to metadata.VersionMin.
+func (d *Dir) finalizeCommand() []byte {
+	return metadata.Encode(&metadata.Finalize{Version: metadata.VersionMin, Founders: d.Identity.Founders()})
+}
+
+// logReader visits entries of a log, and returns the snapshot that precedes them.
+type logReader func(raftlog.Config, func(seglog.Entry) error) (snapshot.Snapshot, error)
+
+// replayMetadata replays the entries of the metadata log that read visits, and then more commands.
+func (d *Dir) replayMetadata(read logReader, more ...[]byte) (*metadata.View, error) {
 	var commands [][]byte
 	base, err := read(d.MetadataConfig(), func(e seglog.Entry) error {
 		if e.Kind == seglog.KindCommand {
@@ -32,7 +45,7 @@ func (d *Dir) replayMetadata(read func(raftlog.Config, func(seglog.Entry) error)
 	if err != nil {
 		return nil, err
 	}
-	for _, c := range commands {
+	for _, c := range append(commands, more...) {
 		if _, err := state.Apply(c); err != nil {
 			return nil, err
 		}

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"fmt"
 	"path/filepath"
 	"slices"
 	"time"
@@ -101,4 +102,18 @@ func (d *Dir) HasLostIdentity() bool {
 	}
 	stored, err := bootstrap.ReadIdentity(d.FS, d.Path)
 	return err == nil && !stored.Bootstrapped()
+}
+
+// CheckIdentity fails if the identity file is missing, although the metadata is not that of a single
+// node at cluster version 1.
+func (d *Dir) CheckIdentity(view *metadata.View) error {
+	if !d.Identity.Bootstrapped() && (view.Version() > metadata.Version1 || len(view.Brokers()) > 1) {
+		return d.ErrIdentityLost()
+	}
+	return nil
+}
+
+// ErrIdentityLost returns the error for a directory that has lost its identity file.
+func (d *Dir) ErrIdentityLost() error {
+	return fmt.Errorf("%w: %s has lost its identity file", ErrCorrupt, d.Path)
 }

@@ -52,6 +52,17 @@ func (d *Dir) ResetMetadata(end LogEnd, lost []int32) error {
 	if err := raftlog.ForceSoleVoter(cfg, end.Term); err != nil {
 		return err
 	}
+
+	// Metadata of version 1 lists no disks that could be retired, and its nodes cannot finalize it
+	// without a majority. offline.RecoverMetadata has raised the identity.
+	view, err := d.ReadTopics()
+	if err == nil && view.Version() == metadata.Version1 {
+		err = raftlog.AppendCommand(cfg, d.finalizeCommand())
+	}
+	if err != nil {
+		return err
+	}
+
 	reset := &metadata.ResetMetadata{
 		Forced: metadata.Forced{Replica: cfg.Identity.Replica, Term: end.Term, Index: end.Index},
 		Lost:   lost,
@@ -164,8 +175,7 @@ type referral struct {
 }
 
 // Referrer returns the request of peercall.MetadataEnd: this node's ID if its metadata log, which
-// has the given end, lacks committed entries, and otherwise 0. Release 0.2.0 sends null and ignores
-// it.
+// has the given end, lacks committed entries, and otherwise 0.
 func (d *Dir) Referrer(end LogEnd) int32 {
 	if recorded, _ := d.State.Group(MetadataGroup); recorded.Doubt.Missing > end.Index {
 		return d.NodeID()

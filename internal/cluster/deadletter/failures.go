@@ -85,7 +85,7 @@ type Omitted struct {
 }
 
 // WriteFailures commits the dead letters of as many of the first failures as fit in one batch, and
-// may be repeated. An error that only an operator can end says how. The cluster must have version 4.
+// may be repeated. An error that only an operator can end says how.
 func (s *Service) WriteFailures(ctx context.Context, f Failures) (Written, error) {
 	view := s.cfg.Node.Topics()
 	source, exists := view.ByID(f.Source.Topic)
@@ -102,7 +102,6 @@ func (s *Service) WriteFailures(ctx context.Context, f Failures) (Written, error
 		sourceName: source.Name,
 		target:     new(s.cfg.Node.EffectiveSettings().ForTopic(target.Settings)),
 		idHeader:   settings.TopicKeys(target.Settings).Header,
-		version:    view.Version(),
 		room:       batchBytes,
 		roomMax:    metadata.ConflictBytesMax,
 	}
@@ -159,7 +158,6 @@ type failureBatch struct {
 	// target has the settings of the dead-letter topic, and idHeader is its dedup.header.
 	target   *settings.Values
 	idHeader string
-	version  metadata.Version
 	// room is the memory for data, which a large dead letter can have raised up to roomMax.
 	room, roomMax int
 

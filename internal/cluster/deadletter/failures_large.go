@@ -2,10 +2,8 @@ package deadletter
 
 import (
 	"errors"
-	"fmt"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 )
@@ -40,11 +38,6 @@ func (b *failureBatch) addLarge(r *record.Record, plainBytes int) error {
 	}
 
 	encoding := b.largeEncoding(plainBytes)
-	if encoding.Codec != 0 {
-		if err := b.version.Require(metadata.Version5); err != nil {
-			return fmt.Errorf("compress a dead letter of %d bytes: %w", plainBytes, err)
-		}
-	}
 	compressor, err := record.NewCompressor(encoding)
 	if err != nil {
 		return err
@@ -75,13 +68,8 @@ func (b *failureBatch) addLarge(r *record.Record, plainBytes int) error {
 // because its consumers can read that. It is also the only one that is known to make the record fit.
 func (b *failureBatch) largeEncoding(plainBytes int) record.Encoding {
 	codec := int(b.sourceCodec)
-	if batch.HeaderSize+record.CompressedBytesMax(plainBytes) <= b.roomMax {
-		switch {
-		case b.version < metadata.Version5: // release 0.4.0 takes only uncompressed batches
-			codec = 0
-		case b.target.CompressionType != 0:
-			codec = b.target.CompressionType - 1
-		}
+	if b.target.CompressionType != 0 && batch.HeaderSize+record.CompressedBytesMax(plainBytes) <= b.roomMax {
+		codec = b.target.CompressionType - 1
 	}
 
 	levels := [...]int{0, b.target.GzipLevel, 0, b.target.LZ4Level, b.target.ZstdLevel}

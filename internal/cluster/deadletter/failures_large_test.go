@@ -42,20 +42,17 @@ func TestLargeDeadLetterIsAloneAndComplete(t *testing.T) {
 	fits, fitsCompressed := noise(5000), strings.Repeat("x", 50_000)
 
 	for name, c := range map[string]struct {
-		version             metadata.Version
 		source, topic, want int8
 		value               string
 	}{
-		"uncompressed":                 {5, uncompressed, producer, uncompressed, fits},
-		"compression gains nothing":    {5, snappy, producer, snappy, fits},
-		"record's codec":               {5, lz4, producer, lz4, fitsCompressed},
-		"topic's codec":                {5, zstd, gzip, gzip, fits},
-		"topic is uncompressed":        {5, zstd, uncompressed, uncompressed, fits},
-		"topic's codec might not fit":  {5, zstd, uncompressed, zstd, fitsCompressed},
-		"receiver may be of version 4": {4, gzip, zstd, uncompressed, fits},
+		"uncompressed":                {uncompressed, producer, uncompressed, fits},
+		"compression gains nothing":   {snappy, producer, snappy, fits},
+		"record's codec":              {lz4, producer, lz4, fitsCompressed},
+		"topic's codec":               {zstd, gzip, gzip, fits},
+		"topic is uncompressed":       {zstd, uncompressed, uncompressed, fits},
+		"topic's codec might not fit": {zstd, uncompressed, zstd, fitsCompressed},
 	} {
 		b := largeBatch(c.source, c.value)
-		b.version = c.version
 		b.target.CompressionType = int(c.topic) + 1
 
 		got := built(t, b)
@@ -70,12 +67,6 @@ func TestLargeRecordIsOmittedOnlyIfNothingCanMakeRoom(t *testing.T) {
 	b.roomMax = 40_000
 	if err := b.build(t.Context()); !errors.Is(err, errNeedsRoom) {
 		t.Errorf("below the most room: error = %v, want %v", err, errNeedsRoom)
-	}
-
-	b = largeBatch(gzip, strings.Repeat("x", 50_000))
-	b.version = metadata.Version4
-	if err := b.build(t.Context()); !errors.Is(err, metadata.ErrNotFinalized) {
-		t.Errorf("at cluster version 4: error = %v, want %v", err, metadata.ErrNotFinalized)
 	}
 
 	letter := built(t, largeBatch(gzip, noise(20_000)))[0]

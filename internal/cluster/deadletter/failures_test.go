@@ -30,7 +30,6 @@ func newFailureBatch(next batch.Offset, limit int, read ReadFunc) *failureBatch 
 		sourceName: "payments",
 		idHeader:   "id",
 		target:     &target,
-		version:    metadata.Version5,
 		room:       batchBytes,
 		roomMax:    batchBytes,
 	}

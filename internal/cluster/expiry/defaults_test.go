@@ -13,11 +13,10 @@ func TestDefaultRetentionEndsWithVersion6(t *testing.T) {
 	const day = 24 * time.Hour
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 1, func(cfg *node.Config) {
-			nodetest.AtVersion1(cfg)
+			nodetest.AtOldestVersion(cfg)
 			cfg.Settings.RetentionInterval = time.Second
 		})
 		defer c.StopAll()
-		nodetest.MustSucceed(t, c.Node(1).FinalizeTo(t.Context(), metadata.Version5, nil))
 		s := standby{c, c.CreateOn("t", nil, 1)}
 		skip := func(d time.Duration) {
 			nodetest.Advance(2 * time.Second)

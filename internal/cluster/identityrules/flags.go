@@ -50,7 +50,7 @@ type Identity struct {
 	Founders  []string
 	Cluster   string
 	Member    bool // the directory belongs to a cluster
-	Finalized bool // that cluster is at version 2
+	Finalized bool // that cluster is above version 1, so addresses can change
 	MultiNode bool // that cluster has, or may have, other nodes
 }
 
@@ -76,7 +76,7 @@ func (c Configured) decide(dir string) Decision {
 			"or use an empty directory; to add nodes to it, start those with --join", dir)
 	case single && !r.Finalized && c.Self != "":
 		return refuse(ErrJoin, "%s is the data directory of a single-node cluster at version 1; to add nodes to it, start it "+
-			"without --peer-listen and run `oncemq cluster finalize` first; to join another cluster, use an empty directory",
+			"once without --peer-listen first; to join another cluster, use an empty directory",
 			dir)
 	case r.Finalized && r.MultiNode && c.Self == "":
 		return refuse(ErrFounders, "%s belongs to node %d of a cluster of several nodes and must be started with --peer-listen",
@@ -88,7 +88,7 @@ func (c Configured) decide(dir string) Decision {
 			dir, r.Node, strings.Join(r.Founders, ","))
 	case r.Node != position || !slices.Equal(r.Founders, c.Founders):
 		return refuse(ErrFounders, "%s belongs to founder %d of %s, but was started as %s of %s; cluster %s was formed with that "+
-			"list, which cannot change before `oncemq cluster finalize`", dir, r.Node,
+			"list, which cannot change before the node has started once with this release", dir, r.Node,
 			strings.Join(r.Founders, ","), c.Self, strings.Join(c.Founders, ","), r.Cluster)
 	}
 	return Decision{}

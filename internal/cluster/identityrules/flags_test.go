@@ -35,7 +35,7 @@ func TestFlagsMustSuitTheDirectory(t *testing.T) {
 		"no peer listener":         {Configured{Stored: founder}, ErrFounders, "with --peer-listen"},
 
 		"version 1: single node":    {Configured{Stored: oldSingle}, nil, ""},
-		"version 1: it grows":       {Configured{oldSingle, 0, "a:1", nil, nil}, ErrJoin, "finalize"},
+		"version 1: it grows":       {Configured{oldSingle, 0, "a:1", nil, nil}, ErrJoin, "once without --peer-listen"},
 		"version 1: founder":        {Configured{oldFounder, 0, "b:1", both, nil}, nil, ""},
 		"version 1: no list":        {Configured{oldFounder, 0, "b:1", nil, a}, ErrFounders, "with that list"},
 		"version 1: other position": {Configured{oldFounder, 0, "a:1", both, nil}, ErrFounders, "cannot change"},

@@ -233,7 +233,7 @@ func (r Rejected) decide(dir string) Decision {
 		remedy = "it can be shut down for good; to add this machine again, join it with an empty directory"
 	case errors.Is(r.Verdict, ErrRestored):
 		remedy = "it has lost votes and acknowledged records; put the current directory back, or, if the other nodes are intact, empty " +
-			"this one and start the node again to rebuild it from them, which needs cluster version 2; to run copies of all " +
+			"this one and start the node again to rebuild it from them; to run copies of all " +
 			"directories as a new cluster, use `oncemq cluster fork`"
 	}
 	return refuse(ErrRejected, "%s: %w; %s", dir, r.Verdict, remedy)

@@ -122,7 +122,7 @@ type leaderResponse struct {
 	ProducerIDBlock uint32 `json:"start_number,omitempty"`
 	// Unknown stands for controller.ErrOutcomeUnknown, in the response to a peercall.ProposeOnce.
 	Unknown bool `json:"unknown,omitempty"`
-	// Silences is set in the response to a peercall.ReadIndex, except by older releases.
+	// Silences is set in the response to a peercall.ReadIndex.
 	Silences Silences `json:"silent_ns,omitempty"`
 }
 

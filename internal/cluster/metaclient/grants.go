@@ -26,7 +26,7 @@ const silenceMin = 2 * leaseRenewal
 //   - A request that arrives later, here or at a later leader, gets an index that covers the change.
 //
 // A lost connection proves nothing, because a third node may relay the requests. For the same
-// reason each request names its node. One of an older release does not, and counts for all nodes.
+// reason each request names its node.
 type grants struct {
 	mu   sync.Mutex
 	term batch.Term
@@ -46,7 +46,7 @@ func (g *grants) record(request []byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(request) < 4 {
-		g.recordAnyNode()
+		g.recordAnyNode() // a malformed request counts for all nodes
 		return
 	}
 	if g.byNode == nil {

@@ -15,17 +15,17 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-// Release 0.1.0 stops at a command that it does not know, even one that would be rejected.
-func TestVersion2CommandStaysOutOfVersion1Log(t *testing.T) {
+// A node stops at a command that it does not know, even one that would be rejected.
+func TestNewerCommandStaysOutOfTheLog(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
+		c := nodetest.StartClusterWith(t, 3, nodetest.AtOldestVersion)
 		defer c.StopAll()
 		for _, n := range c.All() {
 			if err := n.Metadata().ConfirmRetrying(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			before := n.Metadata().Applied()
-			err := n.Metadata().Execute(t.Context(), &metadata.SetNodeState{Node: 1, State: metadata.NodeDrained})
+			err := n.Metadata().Execute(t.Context(), &metadata.CreateTopic{Name: "t", Provisional: true})
 			if !errors.Is(err, metadata.ErrNotFinalized) || n.Metadata().Applied() != before {
 				t.Errorf("node %d: %v; the log grew from %d to %d", n.NodeID(), err, before, n.Metadata().Applied())
 			}

@@ -43,7 +43,7 @@
 //     ID of one of the last DeletedNamesMax deleted topics.
 //  7. On request, a new topic treats producers from all earlier ID blocks as possibly expired,
 //     since they may have survived a deleted topic of the same name.
-//  8. At Version1, commands and snapshots have only what release 0.1.0 can read.
+//  8. At Version1, commands and snapshots have nothing that a later version adds.
 //  9. A replica ID is issued once for a Raft group, and never below the admission of its node's
 //     disk. It gets its tombstone only from a report of the current revision that shows it is no
 //     member (moves.go).

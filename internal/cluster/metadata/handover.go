@@ -8,7 +8,7 @@ import (
 )
 
 // Hidden settings make a topic read-only that a planned promotion has handed over to another cluster.
-// Release 0.5.0 would ignore them, so they need Version6.
+// They need Version6, because every node must obey them.
 const (
 	handoverClusterNote  = "handover:cluster"  // the ID of the destination
 	handoverTimeNote     = "handover:time"     // in Unix milliseconds

@@ -32,13 +32,13 @@ var internalTopics = [...]Traits{
 		Backup:           BackupNever, // a restored coordinator must not finish what the cut left open
 	},
 	{
-		Name:             ConflictsTopic,
-		note:             conflictsNote,
-		NoAutoCreateFrom: Version3,
-		Spec:             conflictsSpec,
-		Defaults:         ConflictsSettings,
-		Protect:          keepConflictsSettings,
-		Backup:           BackupLast, // every dropped conflict must be in this topic
+		Name:         ConflictsTopic,
+		note:         conflictsNote,
+		NoAutoCreate: true,
+		Spec:         conflictsSpec,
+		Defaults:     ConflictsSettings,
+		Protect:      keepConflictsSettings,
+		Backup:       BackupLast, // every dropped conflict must be in this topic
 	},
 }
 
@@ -49,9 +49,8 @@ type Traits struct {
 	// note is for a name that earlier releases have allowed, and that clients may therefore still
 	// use. It is the hidden setting that tells the internal topic from an ordinary one.
 	note string
-	// NoAutoCreateFrom is the cluster version from which a Metadata request does not create an
-	// ordinary topic with such a name.
-	NoAutoCreateFrom Version
+	// NoAutoCreate means that a Metadata request does not create an ordinary topic with such a name.
+	NoAutoCreate bool
 
 	// Spec returns what a node with these settings creates when the topic is first needed.
 	Spec func(s *settings.Values, defaultReplication int16) TopicSpec

@@ -94,16 +94,12 @@ type RetireDisks struct {
 	Disks map[int32]ID `json:"disks,omitempty"`
 }
 
-// RetireDisks returns the command that retires the disks which the nodes have in this view. Below
-// Version3 it cannot name them, and retires whichever disks the nodes have when it is applied.
+// RetireDisks returns the command that retires the disks which the nodes have in this view.
 func (v *View) RetireDisks(nodes ...int32) *RetireDisks {
-	c := &RetireDisks{Nodes: nodes}
-	if v.Version() >= Version3 {
-		c.Disks = make(map[int32]ID)
-		for _, id := range nodes {
-			n, _ := v.Node(id)
-			c.Disks[id] = n.Disk
-		}
+	c := &RetireDisks{Nodes: nodes, Disks: make(map[int32]ID)}
+	for _, id := range nodes {
+		n, _ := v.Node(id)
+		c.Disks[id] = n.Disk
 	}
 	return c
 }

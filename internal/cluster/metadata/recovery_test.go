@@ -85,15 +85,3 @@ func TestRetireDisksSparesNewerDisk(t *testing.T) {
 		})
 	}
 }
-
-// Release 0.2.0 stops at a field that it does not know.
-func TestRetireDisksNamesNoDiskAtVersion2(t *testing.T) {
-	c := newTestCluster(t, 3)
-	if got, want := string(Encode(c.View().RetireDisks(3))[2:]), `{"nodes":[3]}`; got != want {
-		t.Errorf("command = %s, want %s", got, want)
-	}
-	c.ok(&Finalize{Version: Version3})
-	if got := MinVersion(c.View().RetireDisks(3)); got != Version3 {
-		t.Errorf("MinVersion of a command that names a disk = %d, want 3", got)
-	}
-}

@@ -10,7 +10,7 @@ import (
 type Version uint16
 
 const (
-	// Version1 has only what release 0.1.0 can read.
+	// Version1 has topics and configs, on a fixed set of nodes.
 	Version1 Version = 1
 	// Version2 adds changes of nodes and replicas.
 	Version2 Version = 2
@@ -19,14 +19,18 @@ const (
 	// conflicts and transactions.
 	Version3 Version = 3
 	// Version4 adds share groups, mirrors, the keyed hash for conflicts, dedup.placement, the gaps that
-	// are not lag, and the eviction of transactional IDs. Release 0.4.0 has it, so it cannot change.
+	// are not lag, and the eviction of transactional IDs.
 	Version4 Version = 4
 	// Version5 adds the keys that mirrors learn, lost ranges, and the delays and parked positions of
-	// share groups. Release 0.5.0 has it, so it cannot change.
+	// share groups.
 	Version5 Version = 5
-	// Version6 has the formats that release 0.5.0 does not know. It is not released, so features can
-	// join it.
+	// Version6 is not released, so features can join it. The versions before it cannot change.
 	Version6 Version = 6
+
+	// VersionMin is the lowest version at which a node opens partitions and serves clients. A node
+	// raises an older cluster to it at its start, so only the replay of old metadata and the code that
+	// reads stopped nodes and backups can meet a lower one. versionMin of package transport equals it.
+	VersionMin = Version5
 	// VersionMax is the highest version that this release supports. The identity file and the peer
 	// protocol have the same version numbers, so raise versionMax of package transport with it.
 	VersionMax = Version6

@@ -55,7 +55,6 @@ type Node struct {
 
 // layout is the wanted replicas of all partitions while a plan is made.
 type layout struct {
-	version    metadata.Version
 	nodes      map[int32]*plannedNode
 	targets    []*plannedNode // the nodes that may be given replicas, by ID
 	partitions []*partition
@@ -95,7 +94,7 @@ type partition struct {
 }
 
 func newLayout(c Cluster) *layout {
-	l := &layout{version: c.View.Version(), nodes: map[int32]*plannedNode{}}
+	l := &layout{nodes: map[int32]*plannedNode{}}
 	for _, b := range c.View.Brokers() {
 		member, _ := c.View.Node(b.ID)
 		n := &plannedNode{
@@ -200,10 +199,6 @@ func (p *partition) votesOn(n *plannedNode) bool {
 
 // moves returns a move for each partition whose nodes differ from the metadata.
 func (l *layout) moves(reason metadata.Reason) []metadata.Move {
-	if l.version < metadata.Version4 {
-		reason = metadata.ByOperator // older releases cannot read any other
-	}
-
 	var moves []metadata.Move
 	for _, p := range l.partitions {
 		if p.lowersGoal || p.hasNewNodes() {

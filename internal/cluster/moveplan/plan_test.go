@@ -22,7 +22,7 @@ type testCluster struct {
 func newTestCluster(t *testing.T, racks ...string) *testCluster {
 	c := &testCluster{t: t, state: metadata.New(), nodes: map[int32]Node{}, bytes: map[uint64]int64{}}
 	c.apply(&metadata.CreateCluster{ID: metadata.ID{1}, FirstProducerIDBlock: 1})
-	c.apply(&metadata.Finalize{Version: metadata.Version4, Founders: []metadata.Founder{{Node: 1, Disk: metadata.ID{1}}}})
+	c.apply(&metadata.Finalize{Version: metadata.VersionMin, Founders: []metadata.Founder{{Node: 1, Disk: metadata.ID{1}}}})
 	for i, rack := range racks {
 		node := int32(i + 1)
 		c.apply(&metadata.JoinNode{Disk: metadata.ID{byte(node)}, Address: fmt.Sprint("host:", node)})

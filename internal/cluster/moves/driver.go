@@ -136,9 +136,8 @@ func (d *Driver) Run(ctx context.Context) {
 
 // scan updates the unsettled groups.
 func (d *Driver) scan(view *metadata.View) {
-	isNew := view != d.view
-	d.view = view
-	if isNew && view.Version() >= metadata.Version2 {
+	if view != d.view {
+		d.view = view
 		d.trackUnsettled()
 	}
 

@@ -10,9 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -105,28 +103,6 @@ func TestRetryAfterFailoverIsDeduplicated(t *testing.T) {
 		}
 		if err := c.Start(first); err != nil {
 			t.Fatal(err)
-		}
-		c.StopAll()
-	})
-}
-
-// At version 1, a founder does not start on an emptied disk or without its founder list.
-func TestFounderRejectsWrongDataDirectory(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
-		c.Stop(3)
-		whole := c.Disk(3)
-		if _, err := nodetest.TryOpen(t.Context(), nodetest.Env(t, whole, 1), nodetest.Config); !errors.Is(err, bootstrap.ErrFounders) {
-			t.Errorf("start without founders: %v, want ErrFounders", err)
-		}
-		c.SetDisk(3, memfs.New())
-		if err := c.Start(3); !errors.Is(err, bootstrap.ErrEmptied) {
-			t.Errorf("start on an emptied disk: %v, want ErrEmptied", err)
-		}
-		c.SetDisk(3, whole)
-		if err := c.Start(3); err != nil {
-			t.Error(err)
 		}
 		c.StopAll()
 	})

@@ -47,12 +47,8 @@ type Config struct {
 	// Host and Port are the address advertised to clients.
 	Host string
 	Port int32
-	// Listeners is metadata.Broker.Listeners, and may be empty. With any, NeedsVersion2 must be
-	// set.
+	// Listeners is metadata.Broker.Listeners, and may be empty.
 	Listeners []metadata.Listener
-	// NeedsVersion2, if set, names a part of the broker's configuration that needs cluster version
-	// 2. Open then fails with metadata.ErrNotFinalized at version 1.
-	NeedsVersion2 string
 
 	// Founders are the peer addresses of the founding voters, the same on all of them. Join are
 	// peer addresses of an existing cluster. With neither, an empty Dir becomes a single-node
@@ -60,8 +56,11 @@ type Config struct {
 	Founders, Join []string
 	// NodeID, unless 0, is the ID that this node must have, take or replace.
 	NodeID int32
-	// Version1 makes a new cluster start at cluster version 1. It is for tests of the upgrade.
-	Version1 bool
+	// OldestVersion makes a new cluster start at metadata.VersionMin. It is for tests of the upgrade.
+	OldestVersion bool
+	// HoldRebuilds keeps the node from asking for the rebuild of a replica. It is for tests of the time
+	// in which a faulty replica waits for one.
+	HoldRebuilds bool
 	// NewAddresses promises that no other cluster has a node at the founders' addresses, so they
 	// need not listen for one before they create theirs.
 	NewAddresses bool

@@ -10,7 +10,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/replication/dedupe"
 )
 
 // ErrCannotFinalize means that Finalize changed nothing, because a node is not ready for it.
@@ -40,17 +39,11 @@ func (n *Node) FinalizeTo(ctx context.Context, version metadata.Version, without
 	if err != nil {
 		return err
 	}
-	// No node may commit the version while one that gets the entry can still be rolled back.
 	if err := n.finalizeIdentity(version); err != nil {
 		return err
 	}
-	for _, node := range peers {
-		if _, err := n.Call(ctx, int32(node), peercall.Finalize, peercall.EncodeVersion(version)); err != nil {
-			return fmt.Errorf("%w: %w", clienterr.New("node %d was not finalized; run `oncemq cluster finalize` again", node), err)
-		}
-	}
-	if node := n.connectedSkippedNode(ctx, peers); node != 0 {
-		return clienterr.New("node %d has connected meanwhile; run `oncemq cluster finalize` again", node)
+	if err := n.finalizePeers(ctx, version, peers); err != nil {
+		return fmt.Errorf("%w; %w", err, clienterr.New("run `oncemq cluster finalize` again"))
 	}
 	if err := n.commitVersion(ctx, version); err != nil || !n.cluster.multiNode() {
 		return err
@@ -61,21 +54,33 @@ func (n *Node) FinalizeTo(ctx context.Context, version metadata.Version, without
 
 var errVersionPending = clienterr.New("the cluster is finalized, but an unreachable node may not know it yet")
 
-// connectedSkippedNode returns a node that is not ready but may be connected to one that is, or 0.
+// finalizePeers raises the identities of the ready nodes. It must succeed before the version is
+// committed, because a node that gets the entry must not be rolled back any more.
+func (n *Node) finalizePeers(ctx context.Context, version metadata.Version, ready []transport.NodeID) error {
+	for _, node := range ready {
+		if _, err := n.Call(ctx, int32(node), peercall.Finalize, peercall.EncodeVersion(version)); err != nil {
+			return fmt.Errorf("%w: %w", clienterr.New("node %d was not finalized", node), err)
+		}
+	}
+	return n.checkSkippedNodes(ctx, ready) // one may have connected meanwhile
+}
+
+// checkSkippedNodes fails if a node that is not ready may be connected to one that is.
 // Only a handshake tells a skipped node that its peer is finalized, so it must have no connection
 // from before that.
-func (n *Node) connectedSkippedNode(ctx context.Context, ready []transport.NodeID) int32 {
+func (n *Node) checkSkippedNodes(ctx context.Context, ready []transport.NodeID) error {
 	skipped := slices.DeleteFunc(slices.Clone(n.Peers()), func(p transport.Peer) bool { return slices.Contains(ready, p.ID) })
 	if len(skipped) == 0 {
-		return 0
+		return nil
 	}
 	running, err := n.RunningNodes(ctx)
 	for _, p := range skipped {
 		if err != nil || running[int32(p.ID)] {
-			return int32(p.ID)
+			return clienterr.New("node %d does not respond to node %d, but is still connected to the cluster; "+
+				"stop it, upgrade it, or repair its links", p.ID, n.NodeID())
 		}
 	}
-	return 0
+	return nil
 }
 
 // checkFinalize asks all other nodes whether they can be finalized, and returns those that can.
@@ -83,12 +88,7 @@ func (n *Node) checkFinalize(ctx context.Context, version metadata.Version, with
 	reject := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %w", ErrCannotFinalize, clienterr.New(format, args...))
 	}
-	// A node whose disk was retired has no data that an older release could open, and no vote. Its
-	// next disk learns the version as a joining node does.
-	peers := slices.DeleteFunc(slices.Clone(n.Peers()), func(p transport.Peer) bool {
-		member, _ := n.Topics().Node(int32(p.ID))
-		return member.Loss != ""
-	})
+	peers := n.peersWithDisks()
 	for _, node := range without {
 		if _, listed := n.Topics().Node(node); !listed && !slices.Contains(n.dir.Founders(), node) {
 			return nil, reject("--without names node %d, which is not in the cluster", node)
@@ -110,10 +110,19 @@ func (n *Node) checkFinalize(ctx context.Context, version metadata.Version, with
 	if len(ready)+1 <= (len(peers)+1)/2 {
 		return nil, reject("only %d of %d nodes respond, and a majority must", len(ready)+1, len(peers)+1)
 	}
-	if node := n.connectedSkippedNode(ctx, ready); node != 0 {
-		return nil, reject("node %d does not respond to node %d, but is still connected to the cluster; stop it, or repair its links", node, n.NodeID())
+	if err := n.checkSkippedNodes(ctx, ready); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrCannotFinalize, err)
 	}
 	return ready, nil
+}
+
+// peersWithDisks returns the peers without those whose disk was retired. Such a node has no data that
+// an older release could open, and no vote. Its next disk learns the version as a joining node does.
+func (n *Node) peersWithDisks() []transport.Peer {
+	return slices.DeleteFunc(slices.Clone(n.Peers()), func(p transport.Peer) bool {
+		member, _ := n.Topics().Node(int32(p.ID))
+		return member.Loss != ""
+	})
 }
 
 // finalizeIdentity makes the releases without a version reject this data directory, and tells the
@@ -154,60 +163,11 @@ func (n *Node) followFinalizedPeer(node transport.NodeID) {
 // commitVersion commits a version. A cluster at version 1 also gets the founders' disks and addresses.
 func (n *Node) commitVersion(ctx context.Context, version metadata.Version) error {
 	command := &metadata.Finalize{Version: version}
-	if identity := n.dir.Identity; n.metadata.View().Version() == metadata.Version1 {
-		command.Founders = []metadata.Founder{{Node: n.NodeID(), Disk: identity.Disk(), Address: n.cfg.PeerAddress}}
-		for _, p := range identity.Peers() {
-			command.Founders = append(command.Founders, metadata.Founder{Node: int32(p.Node), Disk: p.Disk, Address: p.Address})
-		}
+	if n.Topics().Version() == metadata.Version1 {
+		command.Founders = n.dir.Identity.Founders()
 	}
 	if err := n.client.Execute(ctx, command); err != nil {
 		return fmt.Errorf("commit cluster version: %w", err)
 	}
 	return nil
-}
-
-// settleVersion runs before the node registers. It commits the version at which the cluster was
-// created, so that no client sees version 1.
-func (n *Node) settleVersion(ctx context.Context) error {
-	identity := n.dir.Identity
-	created := identity.Version() // read first: Finalize may raise it, and then ends CreatedFinalized
-	switch version := n.metadata.View().Version(); {
-	case version >= metadata.Version2 && !identity.Bootstrapped():
-		return n.errIdentityLost()
-	case version < metadata.Version2 && identity.CreatedFinalized() && n.dir.Identity.Admitted() == metadata.FirstIncarnation:
-		return n.commitVersion(ctx, created)
-	}
-	return nil
-}
-
-// ErrNeedsVersion2 is the error of Open for Config.NeedsVersion2 at cluster version 1.
-var ErrNeedsVersion2 = fmt.Errorf("%w; start without it until then", metadata.ErrNotFinalized)
-
-// checkStartVersion fails with ErrNeedsVersion2 if the node's configuration needs more than
-// the cluster's version. It runs before the node registers, because a registration with listeners
-// needs version 2.
-func (n *Node) checkStartVersion(ctx context.Context) error {
-	if n.cfg.NeedsVersion2 == "" || n.Topics().Version() >= metadata.Version2 {
-		return nil
-	}
-	if err := n.client.ConfirmRetrying(ctx); err != nil {
-		return fmt.Errorf("confirm the cluster version: %w", err)
-	}
-	if n.Topics().Version() >= metadata.Version2 {
-		return nil
-	}
-	return fmt.Errorf("%s: %w", n.cfg.NeedsVersion2, ErrNeedsVersion2)
-}
-
-// newestRules returns the newest version of the deduplication rules that the cluster version allows.
-func newestRules(view *metadata.View) uint16 {
-	switch {
-	case view.Version() < metadata.Version2:
-		return dedupe.Rules1
-	case view.Version() < metadata.Version4:
-		return dedupe.Rules2
-	case view.Version() < metadata.Version6:
-		return dedupe.Rules3
-	}
-	return dedupe.Rules4
 }

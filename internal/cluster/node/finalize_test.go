@@ -10,10 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
@@ -31,11 +29,11 @@ func wantVersion(t *testing.T, n *nodetest.Node, want, finalized metadata.Versio
 	}
 }
 
-// One founder that supports only version 1 keeps a new cluster at that version.
+// One founder that supports only the oldest version keeps a new cluster at that version.
 func TestNewClusterVersion(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		for old, want := range map[string]metadata.Version{"": metadata.VersionMax, "node1:9192": metadata.Version1, "node3:9192": metadata.Version1} {
-			c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.Version1 = cfg.PeerAddress == old })
+		for old, want := range map[string]metadata.Version{"": metadata.VersionMax, "node1:9192": metadata.VersionMin, "node3:9192": metadata.VersionMin} {
+			c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.OldestVersion = cfg.PeerAddress == old })
 			for _, n := range c.All() {
 				wantVersion(t, n, want, want)
 			}
@@ -45,43 +43,31 @@ func TestNewClusterVersion(t *testing.T) {
 }
 
 // Finalize changes nothing unless every node responds or is skipped. A skipped node follows when it
-// returns, and only then can nodes join.
+// returns.
 func TestFinalizeWithoutDeadNode(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
-		defer c.StopAll()
+	withOldestVersion(t, func(t *testing.T, c *nodetest.Cluster) {
 		c.Kill(3)
-		joiner := node.Config{PeerAddress: "node4:9192", Join: c.Founders()}
-		c.Launch(memfs.New(), joiner).WantError(bootstrap.ErrJoin, "oncemq cluster finalize")
-		c.Launch(memfs.New(), node.Config{PeerAddress: c.Address(3), Founders: c.Founders()}).WantError(bootstrap.ErrEmptied, "finalize --without 3")
 		for text, without := range map[string][]int32{"skip it with --without 3": nil, "node 3 does not": {2}, "names node 4": {3, 4}} {
 			if err := finalize(t, c.Node(1), without...); !errors.Is(err, node.ErrCannotFinalize) || !strings.Contains(err.Error(), text) {
 				t.Errorf("Finalize without %v = %v, want %q", without, err, text)
 			}
 		}
 		for _, n := range c.Nodes(1, 2) {
-			wantVersion(t, n, metadata.Version1, metadata.Version1)
+			wantVersion(t, n, metadata.VersionMin, metadata.VersionMin)
 		}
 		if err := errors.Join(finalize(t, c.Node(1), 3), finalize(t, c.Node(2)), c.Start(3)); err != nil {
 			t.Fatal(err)
 		}
-		nodetest.Eventually(t, "node 3 follows", c.Node(3).Parts().Dir.Identity.Finalized)
 		for _, n := range c.All() {
 			wantVersion(t, n, metadata.VersionMax, metadata.VersionMax)
-			if node, _ := c.Node(1).Topics().Node(n.NodeID()); node.Disk != n.Parts().Dir.Identity.Disk() || node.Address != n.Config.PeerAddress {
-				t.Errorf("node %d is recorded as %+v", n.NodeID(), node)
-			}
 		}
-		s := c.Launch(memfs.New(), joiner)
-		defer s.Stop()
-		s.WantNode(4)
 	})
 }
 
 // The version is not committed while a node has failed to write its identity, nor by a restart.
 // Running Finalize again completes it.
 func TestInterruptedFinalizeIsRepeated(t *testing.T) {
-	atEachOlderVersion(t, func(t *testing.T, c *nodetest.Cluster, old metadata.Version) {
+	withOldestVersion(t, func(t *testing.T, c *nodetest.Cluster) {
 		c.Stop(3)
 		disk := c.Disk(3)
 		c.SetDisk(3, errfs.Wrap(disk, errfs.PathSuffix("identity.tmp", errfs.EIO)))
@@ -95,7 +81,7 @@ func TestInterruptedFinalizeIsRepeated(t *testing.T) {
 		c.StopAll()
 		c.SetDisk(3, disk)
 		c.StartAll()
-		wantVersion(t, c.Node(1), old, metadata.VersionMax)
+		wantVersion(t, c.Node(1), metadata.VersionMin, metadata.VersionMax)
 		nodetest.Eventually(t, "all are connected", func() bool { return c.Node(2).Up(1) && c.Node(2).Up(3) })
 		if err := finalize(t, c.Node(2)); err != nil {
 			t.Fatal(err)
@@ -106,36 +92,10 @@ func TestInterruptedFinalizeIsRepeated(t *testing.T) {
 	})
 }
 
-// A single node at version 1 has no identity file, and gets a peer listener only once finalized.
-func TestFinalizeSingleNode(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.NewCluster(t, 0)
-		disk, cfg := memfs.New(), nodetest.Config
-		cfg.Version1 = true
-		nodetest.Close(t, nodetest.OpenWith(t, disk, cfg))
-		c.Launch(disk, node.Config{PeerAddress: "a:9192"}).WantError(bootstrap.ErrJoin, "oncemq cluster finalize")
-		n := nodetest.Open(t, disk, 0)
-		wantVersion(t, n, metadata.Version1, metadata.Version1)
-		if err := finalize(t, n); err != nil {
-			t.Fatal(err)
-		}
-		crashed := disk.CrashClone(0, nil)
-		nodetest.Close(t, n)
-		s := c.Launch(crashed, node.Config{PeerAddress: "a:9192"})
-		defer s.Stop()
-		wantVersion(t, s.WantNode(1), metadata.VersionMax, metadata.VersionMax)
-
-		if err := disk.Remove(nodetest.Config.Dir + "/identity"); err != nil {
-			t.Fatal(err)
-		}
-		c.Launch(disk, node.Config{}).WantError(datadir.ErrCorrupt, "lost its identity file")
-	})
-}
-
 // An older release can open the directory of a skipped node until its identity is written, so no entry
 // may arrive before that.
 func TestSkippedNodeTakesNoEntriesUntilFinalized(t *testing.T) {
-	atEachOlderVersion(t, func(t *testing.T, c *nodetest.Cluster, _ metadata.Version) {
+	withOldestVersion(t, func(t *testing.T, c *nodetest.Cluster) {
 		c.Stop(3)
 		if err := finalize(t, c.Node(1), 3); err != nil {
 			t.Fatal(err)
@@ -156,44 +116,30 @@ func TestSkippedNodeTakesNoEntriesUntilFinalized(t *testing.T) {
 }
 
 func TestFinalizeSkipsNoNodeThatIsConnectedToAPeer(t *testing.T) {
-	atEachOlderVersion(t, func(t *testing.T, c *nodetest.Cluster, old metadata.Version) {
+	withOldestVersion(t, func(t *testing.T, c *nodetest.Cluster) {
 		defer c.Net.Hold(c.Address(1), c.Address(3))()
 		defer c.Net.Hold(c.Address(3), c.Address(1))()
 		nodetest.Eventually(t, "node 1 loses node 3", func() bool { return !c.Node(1).Up(3) })
 		nodetest.WantErrorText(t, finalize(t, c.Node(1), 3), node.ErrCannotFinalize, "still connected")
-		wantVersion(t, c.Node(1), old, old)
+		wantVersion(t, c.Node(1), metadata.VersionMin, metadata.VersionMin)
 	})
 }
 
-// atEachOlderVersion runs a test with three nodes at each version below the newest.
-func atEachOlderVersion(t *testing.T, test func(*testing.T, *nodetest.Cluster, metadata.Version)) {
-	t.Parallel()
-	for old := metadata.Version1; old < metadata.VersionMax; old++ {
-		synctest.Test(t, func(t *testing.T) {
-			c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
-			defer c.StopAll()
-			if err := c.Node(1).FinalizeTo(t.Context(), old, nil); err != nil {
-				t.Fatal(err)
-			}
-			for _, n := range c.All() {
-				wantVersion(t, n, old, old)
-			}
-			test(t, c, old)
-		})
-	}
+// withOldestVersion runs a test with three nodes at metadata.VersionMin.
+func withOldestVersion(t *testing.T, test func(*testing.T, *nodetest.Cluster)) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartClusterWith(t, 3, nodetest.AtOldestVersion)
+		defer c.StopAll()
+		test(t, c)
+	})
 }
 
 func TestFinalizeIncludesJoinedNodes(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
-		defer c.StopAll()
-		if err := c.Node(1).FinalizeTo(t.Context(), metadata.Version2, nil); err != nil {
-			t.Fatal(err)
-		}
+	withOldestVersion(t, func(t *testing.T, c *nodetest.Cluster) {
 		s := c.Launch(memfs.New(), node.Config{PeerAddress: "node4:9192", Join: c.Founders()})
 		defer s.Stop()
 		joined := s.WantNode(4)
-		wantVersion(t, joined, metadata.Version2, metadata.Version2)
+		wantVersion(t, joined, metadata.VersionMin, metadata.VersionMin)
 		nodetest.Eventually(t, "node 4 is connected", func() bool { return c.Node(1).Up(4) })
 		nodetest.WantErrorText(t, c.Node(1).FinalizeTo(t.Context(), metadata.VersionMax+1, nil), node.ErrCannotFinalize, "upgrade it first")
 		if err := finalize(t, c.Node(1)); err != nil {
@@ -204,16 +150,13 @@ func TestFinalizeIncludesJoinedNodes(t *testing.T) {
 }
 
 func TestFinalizeAfterRecoveryLeavesOutLostNodes(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
-		defer c.StopAll()
-		nodetest.MustSucceed(t, c.Node(1).FinalizeTo(t.Context(), metadata.Version2, nil))
+	withOldestVersion(t, func(t *testing.T, c *nodetest.Cluster) {
 		c.StopAll()
 		retired := c.Disk(2)
 		c.MustRecoverMetadata(1, 2, 3)
 		c.MustRestart(1)
 		c.RecoverOn(1, "", 2, 3)
-		wantVersion(t, c.Node(1), metadata.Version2, metadata.Version2)
+		wantVersion(t, c.Node(1), metadata.VersionMin, metadata.VersionMin)
 
 		nodetest.MustSucceed(t, finalize(t, c.Node(1), 2)) // a lost node may be named, but need not be
 		wantVersion(t, c.Node(1), metadata.VersionMax, metadata.VersionMax)
@@ -228,7 +171,7 @@ func TestFinalizeAfterRecoveryLeavesOutLostNodes(t *testing.T) {
 // Each Metadata request asks whether the cluster is a fork, which must not wait for a slow disk.
 func TestClusterIDIsKnownWhileIdentityIsWritten(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 1, nodetest.AtVersion1)
+		c := nodetest.StartClusterWith(t, 1, nodetest.AtOldestVersion)
 		defer c.StopAll()
 		c.Stop(1)
 		var armed atomic.Bool

@@ -65,11 +65,11 @@ func TestFormatsDocument(t *testing.T) {
 	}
 }
 
-// writeExample bootstraps a cluster at version 1, creates the topic "payments" and stores one batch
+// writeExample bootstraps a cluster, creates the topic "payments" and stores one batch
 // of two records.
 func writeExample(t *testing.T) *memfs.FS {
 	fsys, cfg := memfs.New(), nodetest.Config
-	cfg.Version1, cfg.Settings.WALBytes, cfg.Settings.Retention = true, 0, 7*day
+	cfg.OldestVersion, cfg.Settings.WALBytes, cfg.Settings.Retention = true, 0, 7*day
 	n, err := nodetest.TryOpen(t.Context(), node.Env{
 		FS: fsys, Random: mathrand.NewChaCha8([32]byte{1}), Boot: [16]byte{0xb0, 0x07},
 		Clock:  fixedClock(time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)),

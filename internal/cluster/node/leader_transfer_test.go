@@ -243,7 +243,7 @@ func TestLeaderBalanceWaitsForStableConnection(t *testing.T) {
 func TestPartitionSurvivesCorruptReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1) // a corrupt tail needs a rebuild
+		c := nodetest.StartClusterWith(t, 3, nodetest.HoldRebuilds) // a corrupt tail needs a rebuild
 		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
 		id := nodetest.ProducerID(t, c.Node(1))
 		leader := c.Leader(topic, 0)

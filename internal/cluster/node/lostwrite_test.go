@@ -136,8 +136,8 @@ func TestRestartOfAllNodesNeedsNoOperator(t *testing.T) {
 	}
 }
 
-// A corrupt partition never catches up, and a doubt about it would keep earlier releases from
-// opening the directory. On a single node no vote depends on it.
+// A corrupt partition never catches up, so a doubt about it would never end.
+// On a single node no vote depends on it.
 func TestSingleNodeRecordsNoDoubt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

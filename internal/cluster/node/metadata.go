@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
@@ -132,29 +133,8 @@ func (n *Node) metadataListener(log *raftlog.Log) controller.Listener {
 
 // register registers this process and acquires its producer ID block. It waits for a majority.
 func (n *Node) register(ctx context.Context) error {
-	stopLogging := n.logWhileWaiting()
+	stopLogging := n.logWhileWaiting(new(atomic.Pointer[peersNotReady]))
 	defer stopLogging()
-
-	// The metadata of a new cluster rejects every command until some node has created the cluster
-	// in it.
-	for {
-		if err := n.tryRegister(ctx); !errors.Is(err, metadata.ErrNoCluster) {
-			return err
-		}
-		if err := n.createCluster(ctx); err != nil {
-			return err
-		}
-	}
-}
-
-func (n *Node) tryRegister(ctx context.Context) error {
-	// The cluster version comes first, because it decides what a registration may contain.
-	if err := n.settleVersion(ctx); err != nil {
-		return err
-	}
-	if err := n.checkStartVersion(ctx); err != nil {
-		return err
-	}
 
 	// Renew calls registerProcess. One command registers the node and allocates its block.
 	if err := n.producerIDs.Renew(ctx); err != nil {

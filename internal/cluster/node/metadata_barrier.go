@@ -10,7 +10,6 @@ import (
 	"github.com/oncemq/oncemq/internal/base/clienterr"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
@@ -81,11 +80,8 @@ func (d *recentDeletions) leasesEnd(name string) time.Time {
 }
 
 // Leased reports whether a later call of Topics shows every change that has passed the metadata
-// barrier, and so no topic whose name has been reused. It does not block. It is false below cluster
-// version 3, where a creation that lacks metadata.CreateTopic.Predecessor can overtake the barrier.
-func (n *Node) Leased() bool {
-	return n.client.LeaseValid() && n.Topics().Version() >= metadata.Version3
-}
+// barrier, and so no topic whose name has been reused. It does not block.
+func (n *Node) Leased() bool { return n.client.LeaseValid() }
 
 // AwaitDeletions waits until no node accepts writes to any topic that Topics shows as deleted. That
 // takes up to 5.5 s after a node has become unreachable. Errors are ctx's and

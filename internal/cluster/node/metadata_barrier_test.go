@@ -10,9 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
-	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
-	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -101,19 +99,6 @@ func TestCreationDoesNotOvertakeTheBarrier(t *testing.T) {
 	})
 }
 
-func TestLeaseDoesNotCoverReusedNamesBelowVersion3(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
-		defer c.StopAll()
-		leader, _, _ := c.Roles()
-		c.CreateOn("payments", nil, leader)
-		if n := c.Node(leader); !n.Metadata().LeaseValid() || n.Leased() {
-			t.Errorf("LeaseValid = %v, Leased = %v; want true and false", n.Metadata().LeaseValid(), n.Leased())
-		}
-	})
-}
-
 // Deleting and creating a topic again waits for no lease while all nodes respond.
 func TestDeletionIsQuickWithAllNodesUp(t *testing.T) {
 	t.Parallel()
@@ -134,28 +119,6 @@ func TestDeletionIsQuickWithAllNodesUp(t *testing.T) {
 			if took := time.Since(start); took >= peers.StatusInterval {
 				t.Errorf("round %d took %v of virtual time", i, took)
 			}
-		}
-	})
-}
-
-// A node of an older release does not name itself when it asks for a lease. Its relayed request
-// must not count for the relaying node alone.
-func TestDeletionWaitsForARelayedLeaseOfAnOlderRelease(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
-		leader, follower, third := c.Roles()
-		topic := c.CreateOn("payments", nil, follower)
-		c.Stop(follower)
-		nodetest.Advance(2 * node.BarrierDelay)
-		asked, request := time.Now(), peercall.RelayRequest(peercall.ToLeader, peercall.ReadIndex, nil)
-		if _, err := c.Node(third).PeerCalled(t.Context(), transport.NodeID(follower), peercall.Relay, request); err != nil {
-			t.Fatal(err)
-		}
-		nodetest.Advance(2 * time.Second)
-		if err := deleteAndAwait(t.Context(), c.Node(leader), topic); err != nil || time.Since(asked) < node.BarrierDelay {
-			t.Errorf("deletion returned %v, %v after the lease began; want at least %v", err, time.Since(asked), node.BarrierDelay)
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/delay"
@@ -29,9 +30,9 @@ func (n *Node) reportWaiting(reason string) {
 	}
 }
 
-// logWhileWaiting periodically logs and reports the disconnected voters, with any TLS mismatch
-// until stop is called.
-func (n *Node) logWhileWaiting() (stop func()) {
+// logWhileWaiting periodically logs and reports the disconnected voters, with any TLS mismatch,
+// until stop is called. While a majority is connected, it shows the obstacle instead, if there is one.
+func (n *Node) logWhileWaiting(obstacle *atomic.Pointer[peersNotReady]) (stop func()) {
 	ctx, cancel := context.WithCancel(n.running)
 	if !n.cluster.multiNode() {
 		return cancel
@@ -43,11 +44,16 @@ func (n *Node) logWhileWaiting() (stop func()) {
 				return
 			}
 			q := n.reachVoters()
+			if notReady := obstacle.Load(); notReady != nil && q.majority {
+				q.obstacle = notReady.Error()
+			}
 			n.reportWaiting(q.String())
 			switch missing := strings.Join(q.missing, ", "); {
 			case waited%waitLogInterval != 0:
 			case q.offline != "":
 				n.env.Logger.Error(metadataOffline, "node", n.NodeID(), "reason", q.offline)
+			case q.obstacle != "":
+				n.env.Logger.Warn(waitingToFinalize, "node", n.NodeID(), "reason", q.obstacle)
 			case q.founders:
 				n.env.Logger.Warn(waitingForFounders, "node", n.NodeID(), "founders", q.voters, "not_connected", missing, "remedy", majorityRemedy)
 			default:
@@ -74,6 +80,7 @@ func (n *Node) MissingMajority() string {
 const (
 	waitingForFounders = "waiting for a majority of the founders"
 	waitingForVoters   = "waiting for a majority of the metadata voters"
+	waitingToFinalize  = "waiting to finalize the cluster version"
 	metadataOffline    = "metadata replica is offline"
 	majorityRemedy     = "start those nodes; only if their disks are gone for good, see `oncemq help cluster recover`"
 )
@@ -85,11 +92,15 @@ type voterReach struct {
 	missing  []string // the addresses of the disconnected voters
 	majority bool     // of both voter sets, during a change of membership
 	offline  string   // why this node's replica is offline, so that no majority can help it
+	obstacle string   // why an old cluster cannot be finalized yet
 }
 
 func (q voterReach) String() string {
 	if q.offline != "" {
 		return metadataOffline + ": " + q.offline
+	}
+	if q.obstacle != "" {
+		return waitingToFinalize + ": " + q.obstacle
 	}
 	waiting := waitingForVoters
 	if q.founders {

@@ -17,7 +17,7 @@ type moveParts struct {
 	// announced is the metadata index of the latest placement change. The loop stores it before the
 	// View shows the change.
 	announced atomic.Uint64
-	// quorum is the placement of the metadata group, also at cluster version 1.
+	// quorum is the placement of the metadata group.
 	quorum atomic.Pointer[metadata.Placement]
 
 	copies   *copyspace.Gate

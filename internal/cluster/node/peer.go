@@ -13,7 +13,6 @@ import (
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/identityrules"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/reclaim"
@@ -197,10 +196,6 @@ func (n *Node) serve(ctx context.Context, from transport.NodeID, method uint8, b
 		return json.Marshal(n.localReport(ctx))
 	case peercall.DeletedGroups:
 		return reclaim.ServeDeletedGroups(n.Topics(), body)
-	case peercall.CanFinalize:
-		return peercall.EncodeVersion(metadata.VersionMax), nil
-	case peercall.Finalize:
-		return nil, n.finalizeIdentity(peercall.DecodeVersion(body))
 	case peercall.CompareProducers:
 		return n.repair.comparer.Serve(body)
 	case peercall.Survey, peercall.CommitsBeyond, peercall.MetadataEnd, peercall.FaultyReplicas,

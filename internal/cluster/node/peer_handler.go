@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
@@ -91,9 +92,16 @@ func (n *Node) peerNotified(from transport.NodeID, kind uint8, body []byte) {
 
 // peerCalled responds to a peer's call, also while this node starts.
 func (n *Node) peerCalled(ctx context.Context, from transport.NodeID, method uint8, body []byte) ([]byte, error) {
-	if method == peercall.LendEntries || method == peercall.LendSnapshot {
+	// These need no metadata. A peer's start may depend on them, so they must not wait for this one.
+	switch method {
+	case peercall.LendEntries, peercall.LendSnapshot:
 		return n.lender().Serve(method, body)
+	case peercall.CanFinalize:
+		return peercall.EncodeVersion(metadata.VersionMax), nil
+	case peercall.Finalize:
+		return nil, n.finalizeIdentity(peercall.DecodeVersion(body))
 	}
+
 	if !n.metadataOpen.Load() { // starting or shutting down
 		if method == peercall.MetadataEnd {
 			return n.serveOrder()

@@ -80,7 +80,7 @@ func (n *Node) surveyReplicas(ctx context.Context, request survey.Request) ([]su
 		m := r.Membership()
 		rows[i] = survey.Replica{
 			ID: rows[i].ID, Fault: rows[i].Fault, Unverified: unverified,
-			End: end, Next: log.NextOffset(), Term: status.Term, HighWatermark: status.HighWatermark, LastStable: &status.LastStable,
+			End: end, Next: log.NextOffset(), Term: status.Term, HighWatermark: status.HighWatermark, LastStable: status.LastStable,
 			Voters: m.Voters, Outgoing: m.Outgoing, MembersIndex: m.Index,
 		}
 		if forced := t.Partitions[id.Partition].Placement().Forced; forced.Replica != 0 {

@@ -107,7 +107,9 @@ func (n *Node) initFaultFinders() {
 // the metadata must be current.
 func (n *Node) startRepair() {
 	r := &n.repair
-	n.run(r.rebuilds.Run)
+	if !n.cfg.HoldRebuilds {
+		n.run(r.rebuilds.Run)
+	}
 	n.run(r.verifier.Run)
 
 	r.repairer.ServeReadOnly()

@@ -15,7 +15,7 @@ import (
 // back, even after a restart, until its file is restored. Meanwhile it follows and votes.
 func TestCorruptReplicaAvoidsLeadership(t *testing.T) {
 	t.Parallel()
-	nodetest.RunCorruptibleWith(t, nodetest.AtVersion1, func(t *testing.T, c *nodetest.Corruptible) {
+	nodetest.RunCorruptibleWith(t, nodetest.HoldRebuilds, func(t *testing.T, c *nodetest.Corruptible) {
 		disks := c.RestartUnpatchable()
 		c.CorruptLeader(disks, 0)
 		c.AwaitLeader(2, 3)

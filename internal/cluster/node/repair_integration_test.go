@@ -79,10 +79,10 @@ func TestReplicaWithoutSnapshotBorrowsOne(t *testing.T) {
 	})
 }
 
-// A rebuild must wait for cluster version 2, and a snapshot can correct the state before that.
+// A snapshot can correct the state while the rebuild waits.
 func TestRebuildOfDivergedReplicaIsWithdrawnAfterSnapshot(t *testing.T) {
 	t.Parallel()
-	nodetest.RunCorruptibleWith(t, nodetest.AtVersion1, func(t *testing.T, c *nodetest.Corruptible) {
+	nodetest.RunCorruptibleWith(t, nodetest.HoldRebuilds, func(t *testing.T, c *nodetest.Corruptible) {
 		diverge(c, 3)
 		n, id := c.Node(3), metadata.PartitionID{Topic: c.Topic.ID}
 		if reason := n.RebuildReason(id); !errors.Is(reason, repair.ErrDiverged) {

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/producerlimit"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
@@ -112,6 +113,14 @@ func (h *metadataHost) RecoveringReplicas() int {
 
 // Rules implements partition.Host.
 func (h *metadataHost) Rules() uint16 { return newestRules(h.metadata.View()) }
+
+// newestRules returns the newest version of the deduplication rules that the cluster version allows.
+func newestRules(view *metadata.View) uint16 {
+	if view.Version() < metadata.Version6 {
+		return dedupe.Rules3
+	}
+	return dedupe.Rules4
+}
 
 // RecordsAppendTimes implements partition.Host.
 func (h *metadataHost) RecordsAppendTimes() bool {

@@ -16,7 +16,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/keycalls"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/keydedup"
@@ -138,21 +137,13 @@ func (n *Node) maintainKeys() {
 }
 
 // ReplicatesKeyCounts implements keydedup.Host.
-func (h *keyHost) ReplicatesKeyCounts() bool { return h.metadata.View().Version() >= metadata.Version3 }
+func (h *keyHost) ReplicatesKeyCounts() bool { return true }
 
 // HashesPayloads implements keydedup.Host.
-func (h *keyHost) HashesPayloads() bool { return h.metadata.View().Version() >= metadata.Version4 }
+func (h *keyHost) HashesPayloads() bool { return true }
 
 // DigestKind implements keydedup.Host.
-func (h *keyHost) DigestKind() keyrules.DigestKind {
-	if h.metadata.View().Version() < metadata.Version5 {
-		return keyrules.DigestOfPayloads
-	}
-	return keyrules.DigestOfKeys
-}
-
-// LearnsKeys implements keydedup.Host.
-func (h *keyHost) LearnsKeys() bool { return h.metadata.View().Version() >= metadata.Version5 }
+func (h *keyHost) DigestKind() keyrules.DigestKind { return keyrules.DigestOfKeys }
 
 // CountKeys implements keydedup.Host.
 func (h *keyHost) CountKeys(counts keydedup.Counts) {

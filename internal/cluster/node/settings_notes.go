@@ -144,12 +144,11 @@ func keySourceRevision(topic *metadata.Topic) uint64 {
 }
 
 // noteKeySecret returns a change of a topic that keeps the keySecretNote, or adds one if the topic
-// then has idempotency keys. No query could use it in an internal topic, or below cluster version 4.
+// then has idempotency keys. No query could use it in an internal topic.
 func (n *Node) noteKeySecret(topic *metadata.Topic, change metadata.Change) (metadata.Change, error) {
 	after, _ := change.Apply(topic.Settings) // the metadata rejects an invalid change
 	hasKeys := settings.TopicKeys(after).By != settings.KeyByNone
-	useful := hasKeys && !topic.Internal() && n.Topics().Version() >= metadata.Version4
-	if topic.Settings[keySecretNote] != "" || !useful {
+	if topic.Settings[keySecretNote] != "" || !hasKeys || topic.Internal() {
 		return keepingNote(change, topic.Settings, keySecretNote), nil
 	}
 

@@ -61,11 +61,11 @@ func electionsWon(c *nodetest.Cluster) (count int64) {
 	return count
 }
 
-// The topic is large enough to be created in bulk. Sleep needs no cluster version 2.
+// The topic is large enough to be created in bulk.
 func TestIdlePartitionsSleepUntilWritten(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, topic := startSleeping(t, 120, nodetest.AtVersion1)
+		c, topic := startSleeping(t, 120, nil)
 		defer c.StopAll()
 		elections := electionsWon(c)
 		for range 200 { // past the heartbeats, and past replica.lag.time.max.ms

@@ -207,7 +207,7 @@ func (n *Node) prepareLogs(ctx context.Context) error {
 
 // openPartitions registers the node, and returns once each local replica is open or offline.
 //
-// Existing replicas open at once. Creating replicas and finishing deletions must wait until the
+// Existing replicas open first. Creating replicas and finishing deletions must wait until the
 // View shows everything that was committed before this start; see endMetadataReplay.
 func (n *Node) openPartitions(ctx context.Context) error {
 	n.localReplicas.Start()
@@ -217,6 +217,11 @@ func (n *Node) openPartitions(ctx context.Context) error {
 		if err := n.endMetadataReplay(); err != nil {
 			return err
 		}
+	}
+
+	// The replicas and the registration may use every format up to metadata.VersionMin.
+	if err := n.settleVersion(ctx); err != nil {
+		return err
 	}
 
 	// The replicas open while the registration waits for a majority.

@@ -154,17 +154,17 @@ func (n *Node) openIdentity(ctx context.Context) error {
 	}
 
 	cfg := bootstrap.IdentityConfig{
-		FS:        n.env.FS,
-		Dir:       n.cfg.Dir,
-		Random:    n.env.Random,
-		Founders:  n.cfg.Founders,
-		Join:      n.cfg.Join,
-		Node:      uint32(n.cfg.NodeID),
-		ClusterID: n.cfg.ClusterID,
-		Version1:  n.cfg.Version1,
-		Admit:     n.admit,
-		Logger:    n.env.Logger,
-		OnWaiting: n.reportWaiting,
+		FS:            n.env.FS,
+		Dir:           n.cfg.Dir,
+		Random:        n.env.Random,
+		Founders:      n.cfg.Founders,
+		Join:          n.cfg.Join,
+		Node:          uint32(n.cfg.NodeID),
+		ClusterID:     n.cfg.ClusterID,
+		OldestVersion: n.cfg.OldestVersion,
+		Admit:         n.admit,
+		Logger:        n.env.Logger,
+		OnWaiting:     n.reportWaiting,
 	}
 
 	// Empty founders may be nodes of an existing cluster whose volumes are not mounted. Before they
@@ -189,7 +189,7 @@ func (n *Node) openIdentity(ctx context.Context) error {
 
 	// OpenIdentity would take such a directory for that of a single node at version 1.
 	if n.dir.HasLostIdentity() {
-		return n.errIdentityLost()
+		return n.dir.ErrIdentityLost()
 	}
 	identity, err := bootstrap.OpenIdentity(cfg)
 	if err != nil {
@@ -234,13 +234,7 @@ func (n *Node) newIdentity(ctx context.Context) (statefile.NodeIdentity, error) 
 	err := identity.Bootstrap(ctx, n.sendBootstrapQuery)
 	n.cluster.started = monotonic.Now() // the wait for the cluster is no slowStart
 
-	result := statefile.NodeIdentity{Cluster: identity.Origin(), Node: identity.Node()}
-	if err == nil && !identity.Bootstrapped() { // a single node at version 1
-		if _, err := io.ReadFull(n.env.Random, result.Cluster[:]); err != nil {
-			return result, fmt.Errorf("generate cluster ID: %w", err)
-		}
-	}
-	return result, err
+	return statefile.NodeIdentity{Cluster: identity.Origin(), Node: identity.Node()}, err
 }
 
 // verifyIdentityOrClose calls adoptIdentity, and closes the state file if that fails.
@@ -261,7 +255,7 @@ func (n *Node) adoptIdentity(identity *bootstrap.Identity) error {
 	case !identity.Bootstrapped() && stored.Node == firstNode:
 		return nil // a single node at version 1
 	case !identity.Bootstrapped():
-		return n.errIdentityLost()
+		return n.dir.ErrIdentityLost()
 	case stored.Cluster != identity.Origin() || stored.Node != identity.Node():
 		return fmt.Errorf("%w: the state file in %s belongs to node %d of cluster %s, "+
 			"but the identity file to node %d of cluster %s",
@@ -281,10 +275,6 @@ func (n *Node) adoptIdentity(identity *bootstrap.Identity) error {
 
 	// From now on this node may vote, so a missing state file is a loss and no first start.
 	return identity.MarkStarted()
-}
-
-func (n *Node) errIdentityLost() error {
-	return fmt.Errorf("%w: %s has lost its identity file", datadir.ErrCorrupt, n.cfg.Dir)
 }
 
 // seeds returns the configured addresses at which other nodes of the cluster may listen.

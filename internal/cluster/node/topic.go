@@ -70,9 +70,7 @@ func (n *Node) createWithAnyName(ctx context.Context, t NewTopic, validateOnly b
 		n.pending.remove(t.Name, 0)
 		return planned(command, n.Topics()), nil
 	}
-	if n.Topics().Version() >= metadata.Version3 {
-		command.Predecessor = &predecessor
-	}
+	command.Predecessor = &predecessor
 	err = n.proposePartitions(ctx, command.ID, command.Partitions, command)
 	n.pending.remove(t.Name, 0)
 	if err != nil {
@@ -80,9 +78,6 @@ func (n *Node) createWithAnyName(ctx context.Context, t NewTopic, validateOnly b
 	}
 	if slices.ContainsFunc(command.Partitions, func(replicas []int32) bool { return len(replicas) == 2 }) {
 		n.env.Logger.Warn("replication factor 2 tolerates no node failure; factor 3 tolerates one", "topic", t.Name)
-	}
-	if err := n.awaitDeletion(ctx, t.Name); err != nil { // without Predecessor, the name may have been reused
-		return nil, err
 	}
 	topic, ok := n.Topics().ByID(command.ID)
 	if !ok { // deleted in the meantime

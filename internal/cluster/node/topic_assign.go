@@ -269,12 +269,11 @@ func (n *Node) assign(t NewTopic, candidates []metadata.Broker, loads metadata.L
 }
 
 // withDefaultPlacement returns the settings of a new topic, whose default placement is together if
-// it has dedup.scope=topic and no manual assignment spreads it. Below Version4 nothing changes,
-// because an operator could not choose otherwise, and older nodes would move the partitions apart.
+// it has dedup.scope=topic and no manual assignment spreads it.
 func withDefaultPlacement(t NewTopic, view *metadata.View) map[string]string {
 	keys := settings.TopicKeys(view.WithTopicDefaults(t.Settings))
 	apart := slices.ContainsFunc(t.Assignment, func(nodes []int32) bool { return !slices.Equal(nodes, t.Assignment[0]) })
-	if view.Version() < metadata.Version4 || !keys.AcrossPartitions() || apart {
+	if !keys.AcrossPartitions() || apart {
 		return t.Settings
 	}
 	return settings.WithTogetherAsDefault(t.Settings)

@@ -115,12 +115,11 @@ func (c *conflictCluster) link(from, to int32) memnet.Link {
 	return memnet.Link{c.Address(from), c.Address(to)}
 }
 
-// A node of release 0.5.0 would show a rejected conflict without its mark.
+// A node that supports only version 5 would show a rejected conflict without its mark.
 func TestRejectedConflictsAreKeptFromClusterVersion6(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &conflictCluster{Cluster: nodetest.StartClusterWith(t, 3, nodetest.AtVersion1), sender: 1}
+		c := &conflictCluster{Cluster: nodetest.StartClusterWith(t, 3, nodetest.AtOldestVersion), sender: 1}
 		defer c.StopAll()
-		nodetest.MustSucceed(t, c.Node(1).FinalizeTo(t.Context(), metadata.Version5, nil))
 		c.topic = c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1}},
 			Settings: map[string]string{"dedup.by": "key", "dedup.conflict": "reject"}})
 		c.retry("a=1")

@@ -1,12 +1,8 @@
 package node
 
 import (
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
-
-// offsetsMessageBytesMin is the default max.message.bytes.
-const offsetsMessageBytesMin = 1048588
 
 // emptyReplicaBytes is the disk space that a new replica takes: a block each for its directory,
 // segment, index and snapshot.
@@ -19,18 +15,6 @@ func (n *Node) OffsetsHeadroom() int64 { return n.space.Headroom() }
 
 // DiskFull reports whether the disk is below its low-water mark, so that produce requests fail.
 func (n *Node) DiskFull() bool { return n.space.Full() }
-
-// OffsetsBatchLimit returns max.message.bytes of __consumer_offsets, or 0 if it does not exist. It
-// is 16 MiB if release 0.1.0 created the topic, and that release must be able to rewrite every
-// record after a rollback. A limit below the default is meant for clients' batches and does not
-// count, since it would keep groups from forming.
-func (n *Node) OffsetsBatchLimit() int {
-	topic, ok := n.Topics().ByName(metadata.OffsetsTopic)
-	if !ok {
-		return 0
-	}
-	return max(n.settings().ForTopic(topic.Settings).MessageBytes, offsetsMessageBytesMin)
-}
 
 // offsetsHost is the host of a replica of a coordinator's topic.
 type offsetsHost struct{ *partitionHost }

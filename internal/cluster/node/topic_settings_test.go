@@ -93,9 +93,6 @@ func TestLimitsForClientsDoNotApplyToOffsetsTopic(t *testing.T) {
 	if a := nodetest.ProduceAt(t, n, offsets, 0, 1<<40, 0); a.Err != nil {
 		t.Errorf("batch for %s: %v", offsets.Name, a.Err)
 	}
-	if got := n.OffsetsBatchLimit(); got != 1048588 {
-		t.Errorf("limit on a group's record = %d, want the default max.message.bytes", got)
-	}
 	if s := effectiveSettingsOf(n, offsets); s.Retention >= 0 || s.RetentionBytes >= 0 || s.TimestampBeforeMax == 0 || s.TimestampAfterMax == 0 {
 		t.Errorf("settings of %s = %+v, want no retention and no timestamp limits", offsets.Name, s)
 	}

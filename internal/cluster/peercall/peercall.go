@@ -19,7 +19,7 @@ import (
 )
 
 // The methods that nodes call on each other. Integers are big-endian. A number is never
-// reused: 1 belonged to release 0.1.0.
+// reused: 1 is retired.
 const (
 	// ReadIndex asks the metadata leader for its commit index. The request is the asking node as
 	// u32, or empty from older releases. The response to this and to ProposeOnce is JSON; see
@@ -105,10 +105,10 @@ func RelayRequest(target transport.NodeID, method uint8, body []byte) []byte {
 // EncodeVersion encodes a cluster version as u16.
 func EncodeVersion(v metadata.Version) []byte { return binary.BigEndian.AppendUint16(nil, uint16(v)) }
 
-// DecodeVersion reverses EncodeVersion. Release 0.2.0 sends no bytes, and means version 2.
+// DecodeVersion reverses EncodeVersion. It returns 0 for too few bytes.
 func DecodeVersion(b []byte) metadata.Version {
 	if len(b) < 2 {
-		return metadata.Version2
+		return 0
 	}
 	return metadata.Version(binary.BigEndian.Uint16(b))
 }
@@ -119,13 +119,13 @@ type Report struct {
 	VersionMax metadata.Version `json:"version_max"`
 	FreeBytes  *int64           `json:"free_bytes,omitempty"`
 	// CopyRoom is diskspace.Monitor.CopyRoom, and WaitingCopies is copyspace.Gate.Waiting. DiskFull
-	// means that the node rejects new batches. Release 0.3.0 sends none of them.
+	// means that the node rejects new batches.
 	CopyRoom      *int64                 `json:"copy_room,omitempty"`
 	WaitingCopies map[raftid.Group]int64 `json:"waiting_copies,omitempty"`
 	DiskFull      bool                   `json:"disk_full,omitempty"`
-	// OutOfInodes is diskspace.Monitor.OutOfInodes. Release 0.4.0 does not send it.
+	// OutOfInodes is diskspace.Monitor.OutOfInodes.
 	OutOfInodes bool `json:"out_of_inodes,omitempty"`
-	// DiskUsage is not sent by release 0.5.0.
+	// DiskUsage is not sent by a node without cluster version 6.
 	DiskUsage *adminapi.DiskUsage `json:"disk_usage,omitempty"`
 	// Quorum is set by the metadata leader.
 	Quorum *adminapi.Quorum `json:"quorum,omitempty"`

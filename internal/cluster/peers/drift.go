@@ -27,7 +27,7 @@ func (p *Statuses) compare(node transport.NodeID, status Status) Drift {
 
 	own := p.cfg.Settings()
 	for _, name := range slices.Sorted(maps.Keys(own)) {
-		if value, known := status.Settings[name]; known && value != own[name] { // older releases report fewer
+		if status.Settings[name] != own[name] {
 			v.DifferingSettings = append(v.DifferingSettings, name)
 		}
 	}

@@ -23,7 +23,7 @@ type Change struct {
 }
 
 // Roster tracks the other nodes of the cluster. They come from the identity and the peers file at
-// first, and from the metadata at cluster version 2. Until this node has registered, its metadata
+// first, and then from the metadata. Until this node has registered, its metadata
 // may be older than those files, so it only adds to them.
 type Roster struct {
 	transport Directory

@@ -121,9 +121,9 @@ func (s *Issuer) nextUnownedID() (batch.ProducerID, error) {
 
 // For returns a producer ID that is unique for the lifetime of the cluster and belongs to p. A
 // principal's first call on this node waits up to 5 s for the metadata group. The IDs of anonymous
-// clients, and all IDs at cluster version 1, have no owner. Every error is retriable.
+// clients have no owner. Every error is retriable.
 func (s *Issuer) For(ctx context.Context, p security.Principal) (batch.ProducerID, error) {
-	if p == security.Anonymous || s.cfg.Metadata.View().Version() < metadata.Version2 {
+	if p == security.Anonymous {
 		return s.nextUnownedID()
 	}
 	ctx, cancel := context.WithTimeout(ctx, allocationTimeout)

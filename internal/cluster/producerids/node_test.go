@@ -45,16 +45,6 @@ func TestPrincipalGetsOneBlockPerRun(t *testing.T) {
 	})
 }
 
-func TestProducerIDsHaveNoOwnerAtVersion1(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cfg := nodetest.Config
-		cfg.Version1 = true
-		n := nodetest.OpenWith(t, memfs.New(), cfg)
-		defer nodetest.Close(t, n)
-		idOf(t, n, "User:a", false)
-	})
-}
-
 // Many principals get one block each, and the blocks that they leave far behind are replaced.
 func TestManyPrincipalsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

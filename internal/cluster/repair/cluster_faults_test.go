@@ -20,7 +20,7 @@ import (
 // With all copies corrupt and beyond patching, the last replica to find out keeps leading.
 func TestLeadershipSettlesWhenAllReplicasAreCorrupt(t *testing.T) {
 	t.Parallel()
-	nodetest.RunCorruptibleWith(t, nodetest.AtVersion1, func(t *testing.T, c *nodetest.Corruptible) {
+	nodetest.RunCorruptibleWith(t, nodetest.HoldRebuilds, func(t *testing.T, c *nodetest.Corruptible) {
 		disks := c.RestartUnpatchable()
 		for k := range 2 {
 			leader := c.Leader(c.Topic, 0)
@@ -40,7 +40,7 @@ func TestLeadershipSettlesWhenAllReplicasAreCorrupt(t *testing.T) {
 // Every node knows of a replica that startup found corrupt, also after its own restart.
 func TestOfflineReplicaIsKnownToAllNodes(t *testing.T) {
 	t.Parallel()
-	nodetest.RunCorruptibleWith(t, nodetest.AtVersion1, func(t *testing.T, c *nodetest.Corruptible) {
+	nodetest.RunCorruptibleWith(t, nodetest.HoldRebuilds, func(t *testing.T, c *nodetest.Corruptible) {
 		c.Stop(2)
 		logs := nodetest.FilesOf(t, c.Disk(2), 1, ".log")
 		nodetest.RewriteFile(t, c.Disk(2), logs[len(logs)-1], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
@@ -53,7 +53,6 @@ func TestOfflineReplicaIsKnownToAllNodes(t *testing.T) {
 			}
 			c.AwaitFaults([]int32{2}, []int32{2})
 		}
-		nodetest.Eventually(t, "the advice to finalize", func() bool { return c.Log(2).Count("oncemq cluster finalize") > 0 })
 		nodetest.DeleteTopic(t, c.Node(1), "payments")
 		c.AwaitFaults(nil, nil)
 	})

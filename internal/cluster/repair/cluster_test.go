@@ -23,11 +23,10 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-// The scrubber finds a corrupt segment and snapshot on each copy, and they are patched at cluster
-// version 1 too.
+// The scrubber finds a corrupt segment and snapshot on each copy, and they are patched.
 func TestScrubberAndPatchHealAllCopies(t *testing.T) {
 	t.Parallel()
-	nodetest.RunCorruptibleWith(t, func(cfg *node.Config) { nodetest.AtVersion1(cfg); nodetest.ScrubOften(cfg) }, func(t *testing.T, c *nodetest.Corruptible) {
+	nodetest.RunCorruptibleWith(t, nodetest.ScrubOften, func(t *testing.T, c *nodetest.Corruptible) {
 		var logs, snapshots [3][][]byte
 		for id, fs := range c.Disks() {
 			logs[id-1], snapshots[id-1] = nodetest.Contents(t, fs, 1, ".log"), nodetest.Contents(t, fs, 1, ".base")

@@ -64,7 +64,7 @@ func NewRebuilder(cfg RebuilderConfig) *Rebuilder {
 
 // Request asks for a partition's current local replica to be replaced by a new one, which copies
 // the leader's log. It does not block, and may be called repeatedly. The request stays until it is
-// granted, which takes cluster version 2 and a majority of the other replicas in sync. The old
+// granted, which takes a majority of the other replicas in sync. The old
 // files are kept until the new replica votes, if both fit on the disk.
 func (r *Rebuilder) Request(id metadata.PartitionID, why error) {
 	replica := r.cfg.Replicas.ReplicaID(id)
@@ -157,16 +157,12 @@ func (r *Rebuilder) try(ctx context.Context, id metadata.PartitionID, request *r
 	}
 
 	topic, _ := view.ByID(id.Topic)
-	switch {
-	case view.Version() < metadata.Version2:
-		err = metadata.ErrNotFinalized
-	case !r.ledWithoutThisNode(&topic.Partitions[id.Partition]):
-		err = errRebuildNeedsLeader
-		if remedy := repairadvice.ForPartition(topic, id.Partition, r.cfg.Leaders, r.cfg.Up); remedy != "" {
-			err = fmt.Errorf("%w; otherwise %s", err, remedy)
-		}
-	default:
+	if r.ledWithoutThisNode(&topic.Partitions[id.Partition]) {
 		err = r.propose(ctx, view, &metadata.Rebuild{PartitionID: id, Replica: request.replica})
+	} else if remedy := repairadvice.ForPartition(topic, id.Partition, r.cfg.Leaders, r.cfg.Up); remedy != "" {
+		err = fmt.Errorf("%w; otherwise %s", errRebuildNeedsLeader, remedy)
+	} else {
+		err = errRebuildNeedsLeader
 	}
 
 	request.log(r.cfg.Logger.With("topic", topic.Name, "partition", id.Partition), err)

@@ -17,7 +17,7 @@ import (
 
 // ReplaceDisk says how to repair corruption that concerns a whole node.
 const ReplaceDisk = "if the other nodes of the cluster are intact, empty the data directory (keep a copy) and run the " +
-	"same command: the node is then rebuilt from them, which needs a finalized cluster (`oncemq cluster finalize`)"
+	"same command: the node is then rebuilt from them"
 
 // RepairFileSystem says what to do about an only replica that has a file on which the disk fails.
 const RepairFileSystem = "the disk fails on this file, and its records may be intact: unmount the file system " +

@@ -38,7 +38,7 @@ type Request struct {
 // yet, and nothing about its log or membership if it is offline.
 type Replica struct {
 	ID raftid.Replica `json:"id"`
-	// Fault is the node's verdict. Release 0.2.0 sends only Offline, and verifies nothing.
+	// Fault is the node's verdict.
 	Fault   leadertable.Fault `json:"fault,omitempty"`
 	Offline bool              `json:"offline,omitempty"`
 	// Unverified means that the requested verification has not ended.
@@ -49,9 +49,8 @@ type Replica struct {
 	Term batch.Term     `json:"term"`
 	// HighWatermark is the offset below which the replica knows its records to be committed.
 	HighWatermark batch.Offset `json:"high_watermark"`
-	// LastStable is the first offset of the oldest open transaction, or else HighWatermark. Release
-	// 0.3.0 does not send it.
-	LastStable *batch.Offset `json:"last_stable,omitempty"`
+	// LastStable is the first offset of the oldest open transaction, or else HighWatermark.
+	LastStable batch.Offset `json:"last_stable"`
 	// Resumed means that the partition may have stored records since its metadata.Placement.Forced.
 	Resumed bool `json:"resumed,omitempty"`
 	// Voters and Outgoing are the replica's membership, as of MembersIndex.

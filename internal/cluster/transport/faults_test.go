@@ -95,7 +95,7 @@ func (w *testNetwork) breakOne(random *rand.Rand) {
 
 // The dialer validates the acceptor too, and sends it the reason for a rejection.
 func TestDialerRejectsWrongAcceptor(t *testing.T) {
-	right := accept{Protocol2, testCluster, 2, diskOf(2), 77, introduction{}}
+	right := accept{versionMin, testCluster, 2, diskOf(2), 77, introduction{}}
 	for text, change := range map[string]func(*accept){
 		"chose peer protocol version 7": func(a *accept) { a.version = 7 },
 		"node 2 belongs to":             func(a *accept) { a.cluster[0] = 9 },

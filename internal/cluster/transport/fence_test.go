@@ -201,7 +201,7 @@ func TestUnidentifiedAcceptorCannotFence(t *testing.T) {
 			in.magic()
 			in.next()
 			if accepts {
-				writeFrame(nc, kindAccept, accept{Protocol2, testCluster, 2, [16]byte{0xee}, 77, introduction{}}.append(nil), nil)
+				writeFrame(nc, kindAccept, accept{versionMin, testCluster, 2, [16]byte{0xee}, 77, introduction{}}.append(nil), nil)
 				in.next()
 			}
 			go writeFrame(nc, kindReject, (&rejection{code: rejectFenced}).append(nil), nil)

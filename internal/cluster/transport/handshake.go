@@ -34,7 +34,7 @@ type hello struct {
 	disk                   [16]byte // of from
 	to                     NodeID
 	process                uint64 // the dialer's random process ID
-	introduction                  // if versionMax is at least Protocol2
+	introduction                  // zero at versionWithoutIntroduction
 }
 
 func (h hello) remote() remote {
@@ -56,10 +56,7 @@ func (h hello) append(dst []byte) []byte {
 	dst = append(dst, h.disk[:]...)
 	dst = order.AppendUint32(dst, uint32(h.to))
 	dst = order.AppendUint64(dst, h.process)
-	if h.versionMax >= Protocol2 {
-		dst = h.introduction.append(dst)
-	}
-	return dst
+	return h.introduction.append(dst)
 }
 
 var errHandshake = errors.New("malformed handshake")
@@ -76,7 +73,7 @@ func parseHello(head []byte) (h hello, err error) {
 	h.disk = f.id()
 	h.to = NodeID(f.u32())
 	h.process = f.u64()
-	if h.versionMax >= Protocol2 {
+	if h.versionMax != versionWithoutIntroduction {
 		h.introduction = f.introduction()
 	}
 	if f.bad {
@@ -170,8 +167,8 @@ func parseFirstRejection(head []byte) error {
 	return r
 }
 
-// asOpinion returns the rejection that a dialer sends for r. It stops no process, not even one of
-// release 0.2.0, because the acceptor has not checked the dialer.
+// asOpinion returns the rejection that a dialer sends for r. It stops no process, because the
+// acceptor has not checked the dialer.
 func (r *rejection) asOpinion() *rejection {
 	if r.code == rejectRetry {
 		return r
@@ -194,9 +191,9 @@ var (
 func (t *Transport) validateHello(h hello) (*peer, *rejection) {
 	r := h.remote()
 	switch {
-	case h.versionMax == Protocol1:
-		return nil, rejectf("node %d runs %s", h.from, FirstReleaseAdvice)
-	case r.version < max(h.versionMin, versionMin):
+	case h.versionMax < versionMin:
+		return nil, rejectf("node %d runs %s", h.from, OldReleaseAdvice)
+	case h.versionMin > versionMax:
 		return nil, rejectf("node %d supports peer protocol versions %d to %d, node %d supports %d to %d",
 			h.from, h.versionMin, h.versionMax, t.config.Self, versionMin, versionMax)
 	case h.cluster != t.config.Cluster:

@@ -26,7 +26,6 @@ func TestWrongPeersAreRejected(t *testing.T) {
 	}{
 		{"another cluster", func(d, _ *testNode) { d.config.Cluster[0] = 9 }, "belongs to cluster CQIDAAAAAAAAAAAAAAAAAA"},
 		{"another node at the address", func(d, _ *testNode) { d.config.Peers[0].ID = 3 }, "dialed node 3, but this is node 2"},
-		{"unknown node", func(d, _ *testNode) { d.config.Self = 7 }, "node 7 is not known to node 2"},
 		{"wiped disk of the dialer", func(d, _ *testNode) { d.config.Disk = [16]byte{0xee} }, "node 1 has disk id ee"},
 		{"wiped disk of the acceptor", func(_, a *testNode) { a.config.Disk = [16]byte{0xee} }, "node 2 has disk id ee"},
 	}
@@ -67,13 +66,10 @@ func TestVersionNegotiation(t *testing.T) {
 			change func(*hello)
 			text   string
 		}{
-			{func(h *hello) { h.versionMin, h.versionMax = 7, 8 }, "node 1 supports peer protocol versions 7 to 8, node 2 supports 2 to 6"},
-			{func(h *hello) { h.versionMin, h.versionMax = 1, 1 }, "upgrade all nodes to 0.2.0 first"},
-			{func(h *hello) { h.versionMin, h.versionMax = 1, 2 }, ""}, // release 0.2.0
-			{func(h *hello) { h.versionMin, h.versionMax = 2, 3 }, ""}, // release 0.3.0
-			{func(h *hello) { h.versionMin, h.versionMax = 2, 4 }, ""}, // release 0.4.0
-			{func(h *hello) { h.versionMin, h.versionMax = 2, 5 }, ""}, // release 0.5.0
-			{func(h *hello) { h.versionMin, h.versionMax = 0, 0 }, "node 1 supports peer protocol versions 0 to 0"},
+			{func(h *hello) { h.versionMin, h.versionMax = 7, 8 }, "node 1 supports peer protocol versions 7 to 8, node 2 supports 5 to 6"},
+			{func(h *hello) { h.versionMin, h.versionMax = 1, 1 }, "node 1 runs " + OldReleaseAdvice},
+			{func(h *hello) { h.from, h.versionMin, h.versionMax = 3, 2, 4 }, "node 3 runs " + OldReleaseAdvice},
+			{func(h *hello) { h.versionMin, h.versionMax = 2, 5 }, ""},
 			{func(h *hello) { h.channel = 2 }, "requested channel 2"},
 			{func(h *hello) { h.versionMin, h.versionMax = 0, 9 }, ""},
 		} {

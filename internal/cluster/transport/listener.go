@@ -317,7 +317,7 @@ func (l *Listener) handshake(nc net.Conn, in *frameReader) (handshaken, error) {
 
 	t := l.joined.Load()
 	if t == nil {
-		if h.to != anyNode && h.requires >= Protocol2 {
+		if h.to != anyNode && h.address != "" {
 			l.noteDialer(identityrules.Dialer{Address: h.address})
 		}
 		if l.blank.Load() {

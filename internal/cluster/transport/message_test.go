@@ -191,7 +191,7 @@ func FuzzFrames(f *testing.F) {
 	f.Add(byte(kindChunk), make([]byte, 16), []byte("abc"))
 	f.Add(byte(kindHello), hello{versionMin: 1, versionMax: 1}.append(nil), []byte(nil))
 	f.Add(byte(kindAccept), accept{version: 1}.append(nil), []byte(nil))
-	introduced := introduction{Protocol2, 7, 8, 9, "node1:9192"}
+	introduced := introduction{versionMin, 7, 8, 9, "node1:9192"}
 	f.Add(byte(kindHello), hello{versionMin: 1, versionMax: 2, introduction: introduced}.append(nil), []byte(nil))
 	f.Add(byte(kindAccept), accept{version: 2, introduction: introduced}.append(nil), []byte(nil))
 	f.Add(byte(kindNotify), []byte{notifySequence}, make([]byte, 8))

@@ -124,14 +124,13 @@ func (p *peer) merge(cfg Peer) {
 	}
 }
 
-// meet returns the peer for a process that has introduced itself. An unknown node of a finalized
-// cluster becomes a guest: this node's metadata may be behind, and could never catch up if the
-// leader had joined since.
+// meet returns the peer for a process that has introduced itself. An unknown node becomes a guest:
+// this node's metadata may be behind, and could never catch up if the leader had joined since.
 func (t *Transport) meet(node NodeID, r remote) (*peer, *rejection) {
 	if p := t.peer(node); p != nil {
 		return p, nil
 	}
-	if r.requires < Protocol2 || int32(node) <= 0 || node == t.config.Self {
+	if int32(node) <= 0 || node == t.config.Self {
 		return nil, rejectf("node %d is not known to node %d", node, t.config.Self)
 	}
 
@@ -203,10 +202,9 @@ const seedInterval = time.Second
 
 // probeSeed asks which node listens at a seed address, for as long as some peer is not connected.
 // That finds peers whose addresses have changed, without the metadata and so without a quorum.
-// Addresses cannot change before the cluster is finalized.
 func (t *Transport) probeSeed(address string) {
 	for {
-		if t.requires() >= Protocol2 && t.needsSeed(address) {
+		if t.needsSeed(address) {
 			if err := t.probe(address); err != nil && !t.stopped() {
 				t.log.info("failed to reach seed; retrying", "address", address, "error", cause(err))
 			}

@@ -27,7 +27,7 @@ func (w *testNetwork) newMember(t *testing.T, id NodeID, address string, peers .
 	l := w.listeners[m.address]
 	delete(w.listeners, m.address)
 	w.listeners[address], m.address = l, address
-	m.config.Address, m.config.Peers, m.config.RequireProtocol = address, peers, Protocol2
+	m.config.Address, m.config.Peers, m.config.RequireProtocol = address, peers, versionMin
 	m.config.Expelled = func(err error) { m.expelled <- err }
 	return m
 }
@@ -93,8 +93,8 @@ func TestPeerLearnsOfFinalization(t *testing.T) {
 		a, b := w.newMember(t, 1, "a"), w.newMember(t, 2, "b", founder(1, "a"))
 		a.config.RequireProtocol, b.config.RequireProtocol = 0, 0
 		a.join()
-		a.transport.RequireProtocol(Protocol2)
-		a.transport.RequireProtocol(Protocol1) // has no effect
+		a.transport.RequireProtocol(versionMin)
+		a.transport.RequireProtocol(1) // has no effect
 
 		// Node 1 gets its peer only now, because an earlier dial would announce the old version.
 		a.transport.SetPeers([]Peer{founder(2, "b")})
@@ -103,7 +103,7 @@ func TestPeerLearnsOfFinalization(t *testing.T) {
 		if a.transport.PeerRequiresMore(2) || !b.transport.PeerRequiresMore(1) {
 			t.Error("want only node 2 to see a peer that was finalized before it")
 		}
-		b.transport.RequireProtocol(Protocol2)
+		b.transport.RequireProtocol(versionMin)
 		if b.transport.PeerRequiresMore(1) {
 			t.Error("node 2 is finalized, but still sees node 1 as ahead of it")
 		}
@@ -159,8 +159,8 @@ func TestRemovedPeerIsExpelled(t *testing.T) {
 	})
 }
 
-// Unknown nodes are admitted only from a finalized cluster, up to a limit, and are forgotten when
-// they leave. A listed node is not.
+// Unknown nodes are admitted up to a limit, and are forgotten when they leave.
+// A listed node is not.
 func TestUnknownNodesAreGuests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestNetwork(true)
@@ -168,17 +168,17 @@ func TestUnknownNodesAreGuests(t *testing.T) {
 		a.join()
 		b.join()
 		wantConnected(t, true, a, b)
-		dial := func(node NodeID, requires uint16) *rejection {
-			_, rej := w.dialAs(t, "a", hello{1, 2, control, testCluster, node, diskOf(node), 1, 7, introduction{requires: requires}})
+		dial := func(node NodeID) *rejection {
+			_, rej := w.dialAs(t, "a", hello{versionMin, versionMax, control, testCluster, node, diskOf(node), 1, 7, introduction{}})
 			return rej
 		}
-		for node, requires := range map[NodeID]uint16{4: Protocol1, 0: Protocol2, 1: Protocol2, 1 << 31: Protocol2} {
-			if rej := dial(node, requires); rej == nil || !strings.Contains(rej.text, "is not known") {
-				t.Errorf("node %d, which requires protocol %d: rejection = %v", node, requires, rej)
+		for _, node := range []NodeID{0, 1, 1 << 31} {
+			if rej := dial(node); rej == nil || !strings.Contains(rej.text, "is not known") {
+				t.Errorf("node %d: rejection = %v", node, rej)
 			}
 		}
 		for i := range NodeID(guestsMax) {
-			if rej := dial(10+i, Protocol2); (rej != nil) != (i == guestsMax-1) { // b is a guest too
+			if rej := dial(10 + i); (rej != nil) != (i == guestsMax-1) { // b is a guest too
 				t.Fatalf("guest %d: rejection = %v", i, rej)
 			}
 		}
@@ -253,7 +253,7 @@ func TestIntroductionRejectsBadAddresses(t *testing.T) {
 		"": true, "[::1]:9192": true, strings.Repeat("a", AddressMax): true,
 		strings.Repeat("a", AddressMax+1): false, "a\n:1": false, "a b:1": false, "\xff:1": false,
 	} {
-		h := hello{versionMax: Protocol2, introduction: introduction{address: address}}
+		h := hello{versionMax: versionMin, introduction: introduction{address: address}}
 		if got, err := parseHello(h.append(nil)); (err == nil) != valid || valid && got != h {
 			t.Errorf("address %.20q: parsed %+v, %v", address, got, err)
 		}
@@ -266,12 +266,12 @@ func TestFinalizedNodeRejectsOlderRelease(t *testing.T) {
 		a := w.newMember(t, 1, "a", founder(2, "b"))
 		a.join()
 		defer closeAll(a.testNode)
-		old := hello{Protocol1, Protocol2, control, testCluster, 2, diskOf(2), 1, 7, introduction{requires: Protocol2}}
+		old := hello{2, versionMin, control, testCluster, 2, diskOf(2), 1, 7, introduction{requires: versionMin}}
 		_, rej := w.dialAs(t, "a", old)
-		if synctest.Wait(); rej != nil || a.transport.PeerRequires(2) != Protocol2 {
+		if synctest.Wait(); rej != nil || a.transport.PeerRequires(2) != versionMin {
 			t.Fatalf("before finalizing: rejection = %v, want a connection", rej)
 		}
-		a.transport.RequireProtocol(Protocol3)
+		a.transport.RequireProtocol(versionMax)
 		if synctest.Wait(); a.transport.PeerRequires(2) != 0 {
 			t.Error("the older node is still connected")
 		}

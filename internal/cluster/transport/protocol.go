@@ -3,23 +3,16 @@ package transport
 // The peer protocol versions. Two nodes use the highest that both support. Each cluster version has
 // the protocol version with its number, by which finalized nodes keep older releases out.
 const (
-	// Protocol1 is the protocol of release 0.1.0.
-	Protocol1 = 1
-	// Protocol2 adds an introduction to the handshake.
-	Protocol2 = 2
-	// Protocol3 to Protocol6 have the frames of Protocol2.
-	Protocol3 = 3
-	Protocol4 = 4
-	Protocol5 = 5
-	Protocol6 = 6
-
-	versionMin = Protocol2
-	versionMax = Protocol6
+	versionMin = 5
+	versionMax = 6
 )
 
-// FirstReleaseAdvice completes "node N runs" for a peer that is too old.
-const FirstReleaseAdvice = "release 0.1.0, which cannot run beside this release: " +
-	"upgrade all nodes to 0.2.0 first, or stop all nodes and upgrade them together"
+// versionWithoutIntroduction is the only protocol version whose hello has no introduction.
+const versionWithoutIntroduction = 1
+
+// OldReleaseAdvice completes "node N runs" for a peer that supports no version from versionMin on.
+const OldReleaseAdvice = "a release before 0.5.0, which cannot run beside this one: " +
+	"stop all nodes and upgrade them together, or upgrade them to 0.5.0 first"
 
 // PeerRequiresMore reports whether a node required a newer protocol version when it connected than
 // this node requires now. It does not block.

@@ -181,8 +181,8 @@ func TestStreamNeedsAnAttachedProcess(t *testing.T) {
 	withStreams(t, "", func(s streamTest) {
 		for want, change := range map[string]func(*hello){
 			"belongs to cluster": func(h *hello) { h.cluster[0]++ },
-			"is not known":       func(h *hello) { h.from = 7 },
-			"not connected":      func(h *hello) { h.from, h.requires = 8, Protocol2 },
+			"is not known":       func(h *hello) { h.from = 0 },
+			"not connected":      func(h *hello) { h.from = 8 },
 			"has disk id":        func(h *hello) { h.disk[0]++ },
 			"another process":    func(h *hello) { h.process++ },
 		} {

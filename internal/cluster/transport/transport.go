@@ -56,7 +56,7 @@ func newTransport(cfg Config, ticks *atomic.Int64) *Transport {
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	t.peers.Store(new(peerSet))
 	t.durable.Store(uint64(cfg.Sequence))
-	t.RequireProtocol(max(cfg.RequireProtocol, Protocol1))
+	t.RequireProtocol(cfg.RequireProtocol)
 	return t
 }
 

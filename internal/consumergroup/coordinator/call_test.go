@@ -8,7 +8,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
-	"github.com/oncemq/oncemq/internal/coordination"
 )
 
 // manyOffsets returns commits for n partitions of "t".
@@ -111,27 +110,6 @@ func TestLargestGroupFitsOneBatch(t *testing.T) {
 		j := &classic.Join{Group: "g", SessionTimeout: 10_000, ProtocolType: "x", Protocols: []classic.Protocol{{Name: "p", Metadata: make([]byte, batchLimit)}}}
 		if err := n.groups.Join(Caller{}, j).Err; !errors.Is(err, store.ErrGroupFull) {
 			t.Fatalf("join above max.message.bytes = %v, want ErrGroupFull", err)
-		}
-	})
-}
-
-// After a rollback, release 0.1.0 rewrites a group's record behind up to BatchBytes of others.
-func TestLargestGroupLeavesRoomInItsBatch(t *testing.T) {
-	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
-		n := c.nodes[0]
-		n.restart()
-		joined := n.groups.Join(Caller{}, &classic.Join{Group: "g", SessionTimeout: 10_000, ProtocolType: "x", Protocols: []classic.Protocol{{Name: "p"}}})
-		assign := func(bytes int) error {
-			return n.groups.Sync(Caller{}, &classic.Sync{
-				Membership:  store.Membership{Group: "g", Member: joined.Member, Generation: joined.Generation},
-				Assignments: map[string][]byte{joined.Member: make([]byte, bytes)},
-			}).Err
-		}
-		if err := assign(batchLimit - coordination.BatchBytes); !errors.Is(err, store.ErrGroupFull) {
-			t.Errorf("assignment that leaves no room = %v, want ErrGroupFull", err)
-		}
-		if err := assign(batchLimit - coordination.BatchBytes - 1000); err != nil {
-			t.Errorf("assignment that leaves room = %v", err)
 		}
 	})
 }

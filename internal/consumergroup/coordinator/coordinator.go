@@ -47,8 +47,6 @@ type Node interface {
 	// OffsetsHeadroom returns the free bytes for new writes to __consumer_offsets. At 0 or less the
 	// partitions still accept a little, such as the record of a session timeout. It does not block.
 	OffsetsHeadroom() int64
-	// OffsetsBatchLimit returns max.message.bytes of __consumer_offsets. It does not block.
-	OffsetsBatchLimit() int
 }
 
 // Partition is the local replica of a partition of __consumer_offsets.

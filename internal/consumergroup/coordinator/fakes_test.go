@@ -67,7 +67,7 @@ type fakeNode struct {
 }
 
 // batchLimit is max.message.bytes of __consumer_offsets.
-const batchLimit = 16 << 20
+const batchLimit = metadata.CoordinatorMessageBytes
 
 // retention is offsets.retention.minutes of the majority.
 const retention = 3 * time.Hour
@@ -82,6 +82,7 @@ func within(t *testing.T, n int, config Config, test func(t *testing.T, c *clust
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, rng: lockedRand{rng: rand.New(rand.NewPCG(1, 2))}, lines: &lines{}, state: metadata.New()}
 		c.apply(&metadata.CreateCluster{ID: metadata.ID{1}, FirstProducerIDBlock: 1})
+		c.apply(&metadata.Finalize{Version: metadata.VersionMin, Founders: []metadata.Founder{{Node: 1, Disk: metadata.ID{1}}}})
 		c.apply(&metadata.RegisterNode{Node: 1, Nonce: metadata.ID{1}, Host: "h", Port: 1})
 		c.apply(&metadata.CreateTopic{Name: metadata.OffsetsTopic, ID: metadata.ID{9}, Partitions: [][]int32{{1}}})
 		c.apply(&metadata.CreateTopic{Name: "t", ID: metadata.ID{8}, Partitions: [][]int32{{1}, {1}}})
@@ -280,8 +281,6 @@ func (n *fakeNode) OffsetsHeadroom() int64 {
 	}
 	return 1 << 40
 }
-
-func (n *fakeNode) OffsetsBatchLimit() int { return batchLimit }
 
 // restart replaces the node's coordinator and elects the node.
 func (n *fakeNode) restart() {

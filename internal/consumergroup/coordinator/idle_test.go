@@ -144,7 +144,7 @@ func TestUpgradeMovesNoGroupAndCoversLaterPartitions(t *testing.T) {
 		}
 
 		c.set(func() {
-			c.apply(&metadata.Finalize{Version: metadata.Version6, Founders: []metadata.Founder{{Node: 1, Disk: metadata.ID{1}}}})
+			c.apply(&metadata.Finalize{Version: metadata.Version6})
 			close(a.changed)
 			a.changed = make(chan struct{})
 		})

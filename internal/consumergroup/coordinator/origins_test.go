@@ -27,7 +27,6 @@ func (n *fakeNode) wantStartInSuccessor(want batch.Offset) {
 // The first sweep of a coordinator comes before any request.
 func TestOriginOutlastsTheFirstSweepOfANewCoordinator(t *testing.T) {
 	withShareGroups(t, Config{}, func(t *testing.T, c *cluster, a, b *fakeNode) {
-		c.change(&metadata.Finalize{Version: metadata.Version5})
 		if err := a.alterShare(3); err != nil {
 			t.Fatal(err)
 		}
@@ -44,7 +43,6 @@ func TestOriginOutlastsTheFirstSweepOfANewCoordinator(t *testing.T) {
 
 func TestWaitingMemberDoesNotGetTheHistoryOfAMirror(t *testing.T) {
 	withShareGroups(t, Config{}, func(_ *testing.T, c *cluster, a, _ *fakeNode) {
-		c.change(&metadata.Finalize{Version: metadata.Version5})
 		c.change(&metadata.DeleteTopic{Name: "t", ID: topicT})
 		epoch := a.shareBeat(sharegroup.JoinEpoch).Epoch
 

@@ -2,12 +2,10 @@ package coordinator
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
@@ -184,8 +182,7 @@ func (c *Coordinator) DeleteOffsets(caller Caller, groupID string, partitions []
 // confirmWait is how long a joining member waits for a confirmation of the metadata.
 const confirmWait = time.Second
 
-// ConsumerHeartbeat handles ConsumerGroupHeartbeat. At cluster version 1 a join fails with
-// metadata.ErrNotFinalized.
+// ConsumerHeartbeat handles ConsumerGroupHeartbeat.
 func (c *Coordinator) ConsumerHeartbeat(caller Caller, h *consumer.Heartbeat) consumer.Heartbeated {
 	r, err := c.config.Consumer.Check(h)
 	if err != nil {
@@ -196,7 +193,7 @@ func (c *Coordinator) ConsumerHeartbeat(caller Caller, h *consumer.Heartbeat) co
 	}
 	find := c.shards.Find
 	if h.Epoch == consumer.JoinEpoch {
-		find = c.shardForConsumerJoin
+		find = c.confirmedShardForJoin
 	}
 	// A deposed coordinator could repeat an assignment that its successor has revoked, since that
 	// does not change the member epoch.
@@ -206,29 +203,6 @@ func (c *Coordinator) ConsumerHeartbeat(caller Caller, h *consumer.Heartbeat) co
 	})
 	a.Err = cmp.Or(err, a.Err)
 	return a
-}
-
-// shardForConsumerJoin is confirmedShardForJoin for the consumer protocol.
-func (c *Coordinator) shardForConsumerJoin(groupID string) (*shard, error) {
-	if err := c.requireVersion(metadata.Version2); err != nil {
-		return nil, err
-	}
-	return c.confirmedShardForJoin(groupID)
-}
-
-// requireVersion returns an error that wraps metadata.ErrNotFinalized if the cluster version is
-// certainly below needed, and ErrLoading if it may be.
-func (c *Coordinator) requireVersion(needed metadata.Version) error {
-	if c.node.Topics().Version() >= needed {
-		return nil
-	}
-
-	ctx, cancel := context.WithTimeout(c.shards.Context(), confirmWait)
-	defer cancel()
-	if c.node.Refresh(ctx) != nil {
-		return ErrLoading
-	}
-	return c.node.Topics().Version().Require(needed)
 }
 
 // confirmedShardForJoin is shardForJoin, but waits briefly until a new shard can assign partitions,

@@ -12,17 +12,9 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
-// finalize raises the cluster version to 2.
-func (c *cluster) finalize() {
-	c.set(func() {
-		c.apply(&metadata.Finalize{Version: metadata.Version2, Founders: []metadata.Founder{{Node: 1, Disk: metadata.ID{1}}}})
-	})
-}
-
-// withinFinalized is within at cluster version 2, with the first node as the coordinator.
-func withinFinalized(t *testing.T, n int, config Config, test func(t *testing.T, c *cluster)) {
+// withinElected is within with the first node as the coordinator.
+func withinElected(t *testing.T, n int, config Config, test func(t *testing.T, c *cluster)) {
 	within(t, n, config, func(t *testing.T, c *cluster) {
-		c.finalize()
 		c.elect(c.nodes[0], 0)
 		synctest.Wait()
 		test(t, c)
@@ -58,27 +50,9 @@ func (m *member) want(n *fakeNode, want string) {
 	}
 }
 
-func TestConsumerProtocolNeedsClusterVersion2(t *testing.T) {
-	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
-		n, a := c.nodes[0], newMember("g", "a", "t")
-		c.elect(n, 0)
-		synctest.Wait()
-		if err := a.beat(n); !errors.Is(err, metadata.ErrNotFinalized) || c.size() > 0 {
-			t.Fatalf("at version 1: %v and %d log bytes, want %v and none", err, c.size(), metadata.ErrNotFinalized)
-		}
-		c.set(func() { n.stale = c.state.View() })
-		c.finalize()
-		if err := a.beat(n); !errors.Is(err, ErrLoading) {
-			t.Fatalf("with stale metadata: %v, want the retriable %v", err, ErrLoading)
-		}
-		c.set(func() { n.stale = nil })
-		a.want(n, "epoch 2, owns t[0 1]")
-	})
-}
-
 // The new coordinator does not know the topic yet, and the log has been rewritten.
 func TestConsumerGroupSurvivesFailoverToStaleNode(t *testing.T) {
-	withinFinalized(t, 2, Config{RewriteBytesMin: 1}, func(t *testing.T, c *cluster) {
+	withinElected(t, 2, Config{RewriteBytesMin: 1}, func(t *testing.T, c *cluster) {
 		old, next, a := c.nodes[0], c.nodes[1], newMember("g", "a", "u")
 		c.set(func() {
 			next.stale = c.state.View()
@@ -111,7 +85,7 @@ func TestConsumerGroupSurvivesFailoverToStaleNode(t *testing.T) {
 
 // A revocation keeps the member epoch, so the old coordinator would accept the request.
 func TestDeposedCoordinatorRepeatsNoAssignment(t *testing.T) {
-	withinFinalized(t, 2, Config{}, func(t *testing.T, c *cluster) {
+	withinElected(t, 2, Config{}, func(t *testing.T, c *cluster) {
 		old, next, a := c.nodes[0], c.nodes[1], newMember("g", "a", "t")
 		a.want(old, "epoch 2, owns t[0 1]")
 		c.elect(next, 0)
@@ -128,7 +102,7 @@ func TestDeposedCoordinatorRepeatsNoAssignment(t *testing.T) {
 }
 
 func TestSlowRegexDelaysNoOtherGroup(t *testing.T) {
-	withinFinalized(t, 1, Config{}, func(t *testing.T, c *cluster) {
+	withinElected(t, 1, Config{}, func(t *testing.T, c *cluster) {
 		n, slow, quick, release := c.nodes[0], newMember("slow", "a"), newMember("quick", "a"), make(chan struct{})
 		slow.Regex, quick.Regex = new("t"), new("t")
 		slow.MayDescribe = func(string) bool { <-release; return true }
@@ -144,7 +118,7 @@ func TestSlowRegexDelaysNoOtherGroup(t *testing.T) {
 }
 
 func TestFullDiskStopsJoinsAndAssignmentsButNotHeartbeats(t *testing.T) {
-	withinFinalized(t, 1, Config{}, func(t *testing.T, c *cluster) {
+	withinElected(t, 1, Config{}, func(t *testing.T, c *cluster) {
 		n, a := c.nodes[0], newMember("g", "a", "t", "u")
 		a.want(n, "epoch 2, owns t[0 1]")
 		n.full.Store(true)
@@ -168,7 +142,7 @@ func TestConsumerGroupInReadsMetricsAndLog(t *testing.T) {
 	timing := func(_ *metadata.View, group string) consumer.Timing {
 		return consumer.Timing{SessionTimeout: map[string]store.Millis{"g": 10_000}[group]}
 	}
-	withinFinalized(t, 1, Config{Timing: timing}, func(t *testing.T, c *cluster) {
+	withinElected(t, 1, Config{Timing: timing}, func(t *testing.T, c *cluster) {
 		n := c.nodes[0]
 		newMember("g", "a", "t").want(n, "epoch 2, owns t[0 1]")
 		c.lines.wantOnly(t, "rebalance started group=g reason=member joined member_id=a", "rebalance completed group=g generation=2 members=1 protocol=uniform")

@@ -56,7 +56,6 @@ func (s *shard) Replay(r coordination.Record) error {
 
 // FinishReplay implements coordination.Machine.
 func (s *shard) FinishReplay(now coordination.Time) {
-	s.groups.SetBatchLimit(s.c.groupBatchLimit())
 	s.groups.FinishReplay(store.Time(now))
 	s.shares.FinishReplay(store.Time(now))
 	s.sweeping.due = store.Time(now)

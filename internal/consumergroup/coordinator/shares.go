@@ -26,21 +26,16 @@ func (c *Coordinator) newShares(s *store.Store) *sharegroup.Groups {
 		}
 	}
 	return sharegroup.New(s, sharegroup.Config{
-		Settings:      settingsOf,
-		NewDefaults:   func() settings.ShareDefaults { return c.node.Topics().NewShareDefaults() },
-		NewID:         func() share.StateID { return c.randomID() },
-		StoresOrigins: func() bool { return c.node.Topics().Version() >= metadata.Version5 },
+		Settings:    settingsOf,
+		NewDefaults: func() settings.ShareDefaults { return c.node.Topics().NewShareDefaults() },
+		NewID:       func() share.StateID { return c.randomID() },
 	})
 }
-
-// CheckShareGroups returns nil if the cluster has share groups. Otherwise the error wraps
-// metadata.ErrNotFinalized, or is retriable.
-func (c *Coordinator) CheckShareGroups() error { return c.requireVersion(metadata.Version4) }
 
 // ShareHeartbeat handles ShareGroupHeartbeat.
 func (c *Coordinator) ShareHeartbeat(caller Caller, h sharegroup.Heartbeat) sharegroup.Heartbeated {
 	r, err := sharegroup.Check(h)
-	if err = cmp.Or(c.CheckShareGroups(), err); err != nil {
+	if err != nil {
 		return sharegroup.Heartbeated{Err: err}
 	}
 
@@ -104,10 +99,6 @@ func (c *Coordinator) InitShareOffsets(caller Caller, groupID string, offsets []
 func (c *Coordinator) storeShareOffsets(caller Caller, groupID string, offsets []store.Commit,
 	put func(*sharegroup.Groups, store.Time, string, []store.Commit) ([]error, error),
 ) (rows []error, err error) {
-	if err := c.CheckShareGroups(); err != nil {
-		return nil, err
-	}
-
 	// This may be the first request after FindCoordinator has created __consumer_offsets.
 	if _, err := c.confirmedShardForJoin(groupID); err != nil {
 		return nil, err
@@ -121,9 +112,6 @@ func (c *Coordinator) storeShareOffsets(caller Caller, groupID string, offsets [
 // DeleteShareOffsets handles DeleteShareGroupOffsets. Unless err is set, it returns one error, or
 // nil, per topic.
 func (c *Coordinator) DeleteShareOffsets(caller Caller, groupID string, topics []string) (rows []error, err error) {
-	if err := c.CheckShareGroups(); err != nil {
-		return nil, err
-	}
 	s, err := c.shardForWrite(groupID)
 	if err != nil {
 		return nil, err

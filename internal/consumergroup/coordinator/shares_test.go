@@ -17,10 +17,9 @@ import (
 
 var topicT = metadata.ID{8}
 
-// withShareGroups runs a test on two nodes at cluster version 4, of which a leads.
+// withShareGroups runs a test on two nodes, of which a leads.
 func withShareGroups(t *testing.T, config Config, test func(t *testing.T, c *cluster, a, b *fakeNode)) {
 	within(t, 2, config, func(t *testing.T, c *cluster) {
-		c.change(&metadata.Finalize{Version: metadata.Version4, Founders: []metadata.Founder{{Node: 1, Disk: metadata.ID{1}}}})
 		c.elect(c.nodes[0], 0)
 		synctest.Wait()
 		test(t, c, c.nodes[0], c.nodes[1])
@@ -64,31 +63,6 @@ func (n *fakeNode) startShare() (sharegroup.Epoch, share.Position) {
 		n.t.Fatalf("heartbeat = %+v, join = %+v, %v; want topic t at offset 5", joined, p, err)
 	}
 	return joined.Epoch, p
-}
-
-func TestShareGroupsWriteNothingBelowVersion4(t *testing.T) {
-	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
-		a := c.nodes[0]
-		c.change(&metadata.Finalize{Version: metadata.Version3, Founders: []metadata.Founder{{Node: 1, Disk: metadata.ID{1}}}})
-		c.elect(a, 0)
-		synctest.Wait()
-
-		_, deleteErr := a.groups.DeleteShareOffsets(Caller{}, "s", nil)
-		for _, err := range []error{a.shareBeat(sharegroup.JoinEpoch).Err, a.alterShare(1), deleteErr} {
-			if !errors.Is(err, metadata.ErrNotFinalized) {
-				t.Errorf("error = %v, want ErrNotFinalized", err)
-			}
-		}
-		if p, err := a.joinShare(0, 1); p.Exists() || err != nil || c.size() > 0 {
-			t.Errorf("join = %+v, %v with %d bytes in the log, want nothing", p, err, c.size())
-		}
-
-		// A node that cannot confirm its version must not give a fatal error.
-		c.set(func() { a.stale = c.state.View() })
-		if err := a.shareBeat(sharegroup.JoinEpoch).Err; !errors.Is(err, ErrLoading) {
-			t.Errorf("with stale metadata: error = %v, want ErrLoading", err)
-		}
-	})
 }
 
 func TestShareGroupSurvivesFailoversAndRewrites(t *testing.T) {
@@ -234,7 +208,6 @@ func TestCoordinatorWithStaleTopicsReturnsErrors(t *testing.T) {
 // subscription, and the group would get its old records.
 func TestSubscriptionWaitsForCurrentTopics(t *testing.T) {
 	withShareGroups(t, Config{}, func(t *testing.T, c *cluster, a, _ *fakeNode) {
-		c.change(&metadata.Finalize{Version: metadata.Version5})
 		c.change(&metadata.DeleteTopic{Name: "t", ID: topicT})
 		c.set(func() { a.stale = c.state.View() })
 		c.change(&metadata.CreateTopic{Name: "t", ID: metadata.ID{7}, Partitions: [][]int32{{1}}})
@@ -252,7 +225,6 @@ func TestSubscriptionWaitsForCurrentTopics(t *testing.T) {
 
 func TestGroupWithoutMembersFollowsItsTopicUntilItExpires(t *testing.T) {
 	withShareGroups(t, Config{}, func(t *testing.T, c *cluster, a, b *fakeNode) {
-		c.change(&metadata.Finalize{Version: metadata.Version5})
 		if err := a.alterShare(3); err != nil {
 			t.Fatal(err)
 		}
@@ -301,7 +273,7 @@ func TestSharePositionsGoOnlyWithTheirTopic(t *testing.T) {
 		}
 
 		c.change(&metadata.DeleteTopic{Name: "t", ID: topicT})
-		pass(2 * time.Hour)
+		pass(2*time.Hour + 2*retention) // the group's origin outlasts the topic
 		if listed, err := a.groups.List(Caller{}); len(listed) > 0 || err != nil {
 			t.Errorf("groups = %+v, %v, want none", listed, err)
 		}

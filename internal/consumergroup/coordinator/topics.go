@@ -17,11 +17,7 @@ import (
 // know a topic yet that the previous coordinator has assigned. Consumer groups also go without them
 // while the disk is full, because new targets may be too large to append.
 func (s *shard) BeforeRequest() {
-	view := s.c.node.Topics()
-	if view != s.view {
-		s.view = view
-		s.groups.SetBatchLimit(s.c.groupBatchLimit())
-	}
+	s.view = s.c.node.Topics()
 
 	s.groups.SetTopics(nil)
 	s.shares.SetWriteError(nil)
@@ -31,12 +27,12 @@ func (s *shard) BeforeRequest() {
 	}
 
 	if s.sweeping.refreshed {
-		s.shares.SetTopics(viewTopics{view})
+		s.shares.SetTopics(viewTopics{s.view})
 	}
 	if s.sweeping.refreshed && !diskFull {
-		s.groups.SetTopics(viewTopics{view})
+		s.groups.SetTopics(viewTopics{s.view})
 	}
-	s.setCatalog(view, diskFull)
+	s.setCatalog(s.view, diskFull)
 }
 
 // viewTopics implements consumer.Topics, sharegroup.Topics and store.Catalog. A view also holds the
@@ -82,15 +78,6 @@ func (t viewTopics) Names() []string {
 		names[i] = topic.Name
 	}
 	return names
-}
-
-// groupBatchLimit returns the size limit for the batch with a group's record. It leaves room for
-// the BatchBytes of other records that release 0.1.0 may put in the same batch after a rollback,
-// unless the record is one that it would write itself.
-func (c *Coordinator) groupBatchLimit() int {
-	const firstReleaseRecordBytes = 8 << 20
-	limit := c.node.OffsetsBatchLimit()
-	return max(limit-coordination.BatchBytes, min(limit, firstReleaseRecordBytes))
 }
 
 // sweeping finds and deletes the offsets of deleted topics. Until then they are not served, because

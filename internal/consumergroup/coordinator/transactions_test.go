@@ -78,7 +78,7 @@ var (
 // withTransactions runs a test on two nodes, of which a leads. Transaction 1 is ongoing.
 func withTransactions(t *testing.T, test func(t *testing.T, a, b *fakeNode, f *fakeTransactions)) {
 	f := &fakeTransactions{number: 1}
-	withinFinalized(t, 2, Config{Transactions: f}, func(t *testing.T, c *cluster) { test(t, c.nodes[0], c.nodes[1], f) })
+	withinElected(t, 2, Config{Transactions: f}, func(t *testing.T, c *cluster) { test(t, c.nodes[0], c.nodes[1], f) })
 }
 
 func (n *fakeNode) commitPendingAs(j txn.Join, m store.Membership, topic metadata.ID, offset int64) error {

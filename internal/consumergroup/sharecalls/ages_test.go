@@ -15,10 +15,7 @@ const year = 365 * 24 * time.Hour
 // inWorldWithGroup runs a test in 2030, in which a group without state starts partition 0 at an offset.
 func inWorldWithGroup(t *testing.T, start batch.Offset, test func(*testing.T, *world)) {
 	inWorldAfter(t, 30*year, func(t *testing.T, w *world) {
-		w.set(func() {
-			w.finalize()
-			w.positions[stored{"billing", 0}] = share.Position{ID: aState, Start: start}
-		})
+		w.set(func() { w.positions[stored{"billing", 0}] = share.Position{ID: aState, Start: start} })
 		test(t, w)
 	})
 }

@@ -74,7 +74,7 @@ type stored struct {
 	partition int32
 }
 
-// inWorld runs a test in virtual time, on a cluster of version 4.
+// inWorld runs a test in virtual time, on a cluster of the oldest version.
 func inWorld(t *testing.T, test func(*testing.T, *world)) { inWorldAfter(t, 0, test) }
 
 // inWorldAfter is inWorld, but begins later than 2000.
@@ -87,7 +87,7 @@ func inWorldAfter(t *testing.T, d time.Duration, test func(*testing.T, *world)) 
 		}
 		w.apply(&metadata.CreateCluster{ID: metadata.ID{9}, FirstProducerIDBlock: 1})
 		w.apply(&metadata.RegisterNode{Node: 1, Host: "a", Port: 1, Nonce: metadata.ID{9}})
-		w.apply(&metadata.Finalize{Version: metadata.Version4, Founders: []metadata.Founder{{Node: 1, Disk: metadata.ID{1}, Address: "a:2"}}})
+		w.apply(&metadata.Finalize{Version: metadata.VersionMin, Founders: []metadata.Founder{{Node: 1, Disk: metadata.ID{1}, Address: "a:2"}}})
 		w.apply(&metadata.CreateTopic{Name: "payments", ID: paymentsID, Partitions: slices.Repeat([][]int32{{1}}, partitionCount)})
 		w.createOffsets(offsetsID)
 		w.net.Lead(offsets, 2, 1)
@@ -137,12 +137,6 @@ func (w *world) apply(c metadata.Command) {
 	if r, err := w.state.Apply(metadata.Encode(c)); err != nil || r.Rejected != nil {
 		w.t.Fatal(err, r.Rejected)
 	}
-}
-
-// finalize raises the cluster version to 5, of which the nodes learn at once.
-func (w *world) finalize() {
-	w.apply(&metadata.Finalize{Version: metadata.Version5})
-	w.views[1], w.views[2] = w.state.View(), w.state.View()
 }
 
 func (w *world) createOffsets(id metadata.ID) {

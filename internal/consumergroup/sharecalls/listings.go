@@ -67,10 +67,9 @@ func (s *Service) list(ctx context.Context) (all []listing) {
 	return all
 }
 
-// coordinators returns the partitions of __consumer_offsets, or none below cluster version 5.
+// coordinators returns the partitions of __consumer_offsets.
 func (s *Service) coordinators() (all []metadata.PartitionID) {
-	view := s.parts.Node.Topics()
-	if topic, exists := view.ByName(metadata.OffsetsTopic); exists && view.Version() >= metadata.Version5 {
+	if topic, exists := s.parts.Node.Topics().ByName(metadata.OffsetsTopic); exists {
 		for i := range int32(len(topic.Partitions)) {
 			all = append(all, metadata.PartitionID{Topic: topic.ID, Partition: i})
 		}

@@ -43,12 +43,6 @@ func (w *world) addListedGroups() {
 func TestLeaderReportsTheGroupsOfWhichItHasNoState(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.set(w.addListedGroups)
-		w.wantLags(1, 10, "active/0=1 reset/0=0", 0)
-		if len(w.net.Sent()) > 0 {
-			t.Errorf("%d messages were sent below cluster version 5", len(w.net.Sent()))
-		}
-
-		w.set(w.finalize)
 		w.wantLags(1, 10, "active/0=1 reset/0=6 parked/0=3", 0)
 		w.wantLags(2, 10, "parked/1=10", 0)
 		w.wantLags(1, 2, "active/0=1 reset/0=6", 1)
@@ -65,7 +59,6 @@ func TestLeaderReportsTheGroupsOfWhichItHasNoState(t *testing.T) {
 func TestLagOutlastsTheCoordinator(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.set(w.addListedGroups)
-		w.set(w.finalize)
 		w.stats(10)
 
 		// The partition's state may be newer than a listing from an earlier scrape.
@@ -90,7 +83,6 @@ func TestScrapeAllocatesNothingForThePairsBeyondItsLimit(t *testing.T) {
 		}
 
 		// The scrape reuses that listing, so no memory goes to a reply.
-		w.set(w.finalize)
 		w.set(func() { w.net.SetSilent(callnet.Link{1, 2}) })
 		s := w.services[1]
 		s.listings.latest = map[metadata.PartitionID]share.Listing{s.coordinators()[0]: l}

@@ -27,12 +27,7 @@ type led struct {
 // ledPartitions returns the partitions that the node leads, in topic name order, if they have the state
 // of share groups or listed counts a group in them.
 func (s *Service) ledPartitions(listed map[metadata.PartitionID]int) (all []led) {
-	view := s.parts.Node.Topics()
-	if view.Version() < metadata.Version4 {
-		return nil
-	}
-
-	for _, t := range view.All() {
+	for _, t := range s.parts.Node.Topics().All() {
 		for i := range int32(len(t.Partitions)) {
 			id := metadata.PartitionID{Topic: t.ID, Partition: i}
 			replica, status, err := s.leader(id)

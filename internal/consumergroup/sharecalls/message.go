@@ -20,7 +20,6 @@ const (
 	opJoin leadercall.Op = iota + 1
 	opReport
 	opProgress
-	// The next two operations need cluster version 5.
 	opPark
 	opList
 	// opExport is opProgress with the group's deliveries. It needs cluster version 6.
@@ -29,7 +28,7 @@ const (
 	opDefaults
 )
 
-// A reply may end with one extension, which needs cluster version 5 and is left out if it is zero.
+// A reply may end with one extension, which is left out if it is zero.
 const (
 	hasParked = iota + 1
 	hasDelayed

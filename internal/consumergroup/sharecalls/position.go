@@ -30,14 +30,9 @@ func (h *host) Report(group string, p share.Position, done func(share.Position, 
 	h.report(opReport, group, p, func(r reply, err error) { done(r.position, err) })
 }
 
-// Park implements sharequeue.Host. Below cluster version 5 it only reports, and the reply to a report
-// does not allow the partition to drop its state.
+// Park implements sharequeue.Host.
 func (h *host) Park(group string, p share.Position, done func(share.Position, bool, error)) {
-	op := opPark
-	if h.parts.Node.Topics().Version() < metadata.Version5 {
-		op = opReport
-	}
-	h.report(op, group, p, func(r reply, err error) { done(r.position, op == opPark && r.parked, err) })
+	h.report(opPark, group, p, func(r reply, err error) { done(r.position, r.parked, err) })
 }
 
 func (h *host) report(op leadercall.Op, group string, p share.Position, done func(reply, error)) {

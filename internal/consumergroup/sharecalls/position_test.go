@@ -200,8 +200,7 @@ func TestSettingsFollowTheMetadataWithoutAllocating(t *testing.T) {
 	})
 }
 
-// Release 0.4.0 would take the call for a malformed message.
-func TestGroupParksOnlyFromClusterVersion5(t *testing.T) {
+func TestGroupParks(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		p := share.Position{ID: w.join().value.ID, Start: 4}
 		park := func() result[share.Reported] {
@@ -212,14 +211,9 @@ func TestGroupParksOnlyFromClusterVersion5(t *testing.T) {
 			})
 		}
 
-		// A node whose metadata is behind may find a position that another leader has parked.
 		w.set(func() { w.parked = true })
-		if got := park(); got.err != nil || got.value != (share.Reported{Position: p}) {
-			t.Errorf("at version 4: %+v, want only a report", got)
-		}
-		w.set(w.finalize)
 		if got := park(); got.err != nil || got.value != (share.Reported{Position: p, Parked: true}) {
-			t.Errorf("at version 5: %+v, want the group parked", got)
+			t.Errorf("park: %+v, want the group parked", got)
 		}
 
 		for _, reset := range []string{"latest", "by_duration:PT1H"} {

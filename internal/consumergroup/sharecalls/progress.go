@@ -19,14 +19,18 @@ const (
 // ShareProgress implements request.Node.
 func (s *Service) ShareProgress(ctx context.Context, group string, partitions []metadata.PartitionID) []share.LeaderProgress {
 	return s.askLeaders(ctx, partitions, func(ctx context.Context, p metadata.PartitionID) share.LeaderProgress {
-		return s.askLeader(ctx, request{op: opProgress, to: p, group: group}, metadata.Version4)
+		return s.askLeader(ctx, request{op: opProgress, to: p, group: group})
 	})
 }
 
 // ExportShares implements request.Node.
 func (s *Service) ExportShares(ctx context.Context, group string, partitions []metadata.PartitionID, reserve func(bytes int) error) []share.LeaderProgress {
 	return s.askLeaders(ctx, partitions, func(ctx context.Context, p metadata.PartitionID) share.LeaderProgress {
-		result := s.askLeader(ctx, request{op: opExport, to: p, group: group}, metadata.Version6)
+		if err := s.parts.Node.Topics().Version().Require(metadata.Version6); err != nil {
+			return share.LeaderProgress{Err: err}
+		}
+
+		result := s.askLeader(ctx, request{op: opExport, to: p, group: group})
 		if err := reserve(len(result.Deliveries)); err != nil {
 			return share.LeaderProgress{Err: err}
 		}
@@ -76,12 +80,9 @@ func (s *Service) forEachLeader(partitions []metadata.PartitionID, workersPerNod
 	workers.Wait()
 }
 
-// askLeader makes a call that needs a cluster version.
-func (s *Service) askLeader(ctx context.Context, q request, needs metadata.Version) share.LeaderProgress {
-	switch {
-	case s.parts.Node.Topics().Version() < needs:
-		return share.LeaderProgress{Err: metadata.ErrNotFinalized}
-	case ctx.Err() != nil:
+// askLeader makes one call.
+func (s *Service) askLeader(ctx context.Context, q request) share.LeaderProgress {
+	if ctx.Err() != nil {
 		return share.LeaderProgress{Err: context.Cause(ctx)}
 	}
 
@@ -117,16 +118,10 @@ func (s *Service) serveProgress(ctx context.Context, q request) (reply, error) {
 	}
 
 	status := replica.Status()
-	r := reply{
+	return reply{
 		position: g.Position, lag: g.Lag, locked: g.Locked, deadLetters: g.DeadLetters, delayed: g.Delayed,
 		logStart: status.LogStart, highWatermark: status.HighWatermark, gaps: status.Gaps,
-	}
-
-	// Release 0.4.0 would reject the reply.
-	if s.parts.Node.Topics().Version() < metadata.Version5 {
-		r.delayed = 0
-	}
-	return r, nil
+	}, nil
 }
 
 // progressOf returns what a request asks about its group, which is zero if the group has no state.

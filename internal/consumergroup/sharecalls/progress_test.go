@@ -1,7 +1,6 @@
 package sharecalls
 
 import (
-	"errors"
 	"reflect"
 	"slices"
 	"testing"
@@ -84,30 +83,13 @@ func TestUnresponsiveNodeFailsOnlyItsOwnPartitions(t *testing.T) {
 	})
 }
 
-// An older release would ignore the call, and a replica must not be asked before version 4.
-func TestNothingIsAskedBelowClusterVersion4(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		w.set(func() { w.views[2] = metadata.New().View() })
-		got := w.services[2].ShareProgress(t.Context(), "billing", allPayments()[:1])
-		if !errors.Is(got[0].Err, metadata.ErrNotFinalized) || len(w.net.Sent()) > 0 {
-			t.Errorf("progress = %+v after %d messages, want ErrNotFinalized and none", got[0], len(w.net.Sent()))
-		}
-	})
-}
-
-// Release 0.4.0 rejects a reply that has them.
-func TestDelayedRecordsAreSentFromClusterVersion5(t *testing.T) {
+func TestProgressHasTheDelayedRecords(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.set(func() {
 			w.replicas[0].groups = []share.Progress{{Group: "billing", Position: share.Position{ID: aState}, Delayed: 3}}
 		})
-		for _, want := range []int64{0, 3} {
-			if got := w.services[2].ShareProgress(t.Context(), "billing", allPayments()[:1])[0]; got.Delayed != want || got.Err != nil {
-				t.Errorf("progress = %+v, want %d delayed records", got, want)
-			}
-			if want == 0 {
-				w.set(w.finalize)
-			}
+		if got := w.services[2].ShareProgress(t.Context(), "billing", allPayments()[:1])[0]; got.Delayed != 3 || got.Err != nil {
+			t.Errorf("progress = %+v, want 3 delayed records", got)
 		}
 	})
 }

@@ -22,6 +22,7 @@ func TestStatsCountWhatTheyLeaveOut(t *testing.T) {
 			w.addGroups(2)
 			w.replicas[0].hung = true
 			w.replicas[1].groups[0].Group = "\xff"
+			delete(w.positions, stored{"group-0", 1})
 		})
 
 		got := w.stats(10)

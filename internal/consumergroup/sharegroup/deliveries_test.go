@@ -22,7 +22,7 @@ func TestDeliveriesStayUntilThePartitionHasThemOrTheGroupIsReset(t *testing.T) {
 		"report": func(s *shard, p share.Position) { s.must(s.report("t", 0, share.Position{ID: p.ID, Start: p.Start})) },
 		"reset":  func(s *shard, _ share.Position) { s.wantErr(s.alter("t", 0, 3), nil) },
 	} {
-		s := newVersion5Shard(t)
+		s := newShard(t)
 		s.wantErr(s.importDeliveries(deliveries), nil)
 
 		// Neither a join nor the report of an earlier state proves that the partition has them.
@@ -43,7 +43,7 @@ func TestDeliveriesStayUntilThePartitionHasThemOrTheGroupIsReset(t *testing.T) {
 }
 
 func TestDeliveriesMustFitABatchOfTheCoordinator(t *testing.T) {
-	s := newVersion5Shard(t)
+	s := newShard(t)
 	largest := share.Deliveries(strings.Repeat("x", share.DeliveriesBytesMax))
 	s.wantErr(s.importDeliveries(largest), nil)
 

@@ -44,8 +44,7 @@ type shard struct {
 	stateIDs    *int // the number of state IDs so far, also of the shard's predecessors
 	maxSize     int
 	newDefaults settings.ShareDefaults
-	// version5 enables origins, and earliest is share.auto.offset.reset.
-	version5, earliest bool
+	earliest    bool // share.auto.offset.reset
 }
 
 // newShard returns a shard that has the topics t, with two partitions, and u, with one.
@@ -54,12 +53,6 @@ func newShard(t testing.TB) *shard {
 	s.load(nil)
 	s.createTopic("t", 2)
 	s.createTopic("u", 1)
-	return s
-}
-
-func newVersion5Shard(t testing.TB) *shard {
-	s := newShard(t)
-	s.version5 = true
 	return s
 }
 
@@ -79,7 +72,6 @@ func (s *shard) load(log []store.Record) (skipped int) {
 			*s.stateIDs++
 			return share.StateID{byte(*s.stateIDs), byte(*s.stateIDs >> 8)}
 		},
-		StoresOrigins: func() bool { return s.version5 },
 	})
 
 	for _, r := range log {

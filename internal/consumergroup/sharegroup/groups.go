@@ -87,9 +87,6 @@ type Config struct {
 	NewDefaults func() settings.ShareDefaults
 	// NewID returns a random state ID that is not zero.
 	NewID func() share.StateID
-	// StoresOrigins reports whether origins may have records and outlive their topics, which needs
-	// cluster version 5.
-	StoresOrigins func() bool
 }
 
 // Groups holds the share groups of one partition of __consumer_offsets. The rules of store.Store for

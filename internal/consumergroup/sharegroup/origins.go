@@ -58,7 +58,7 @@ func (gr *group) firstNew(t Topic) int32 {
 		return t.Partitions
 	case known && o.topic == t.ID:
 		return o.partitions
-	case known && gr.owner.config.StoresOrigins():
+	case known:
 		return 0
 	default:
 		return t.Partitions
@@ -80,10 +80,6 @@ func (gr *group) topicNames() []string {
 // missingOrigins returns those of the subscribed topics that need an origin and have room for it, and
 // whether others have none.
 func (gr *group) missingOrigins(subscribed []string) (topics []string, full bool) {
-	if !gr.owner.config.StoresOrigins() {
-		return nil, false
-	}
-
 	more := 0
 	for _, topic := range subscribed {
 		if _, known := gr.originOf(topic); known || len(topic) > topicNameMax {
@@ -99,14 +95,13 @@ func (gr *group) missingOrigins(subscribed []string) (topics []string, full bool
 	return topics, false
 }
 
-// putOrigin writes an origin, if origins have records.
+// putOrigin writes an origin.
 func (gr *group) putOrigin(now store.Time, t Topic) {
-	if s := gr.owner.store; gr.owner.config.StoresOrigins() {
-		o := origin{topic: t.ID, partitions: t.Partitions, written: s.Instant(now)}
-		gr.create()
-		gr.setOrigin(t.Name, o)
-		s.Write(o.record(gr.name, t.Name))
-	}
+	s := gr.owner.store
+	o := origin{topic: t.ID, partitions: t.Partitions, written: s.Instant(now)}
+	gr.create()
+	gr.setOrigin(t.Name, o)
+	s.Write(o.record(gr.name, t.Name))
 }
 
 // setOrigin sets an origin in memory.

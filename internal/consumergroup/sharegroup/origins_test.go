@@ -39,14 +39,6 @@ func TestTopicThatIsNewerThanTheGroupStartsAtZero(t *testing.T) {
 		},
 		"subscribed to the predecessor": func(s *shard) { s.beat("a", JoinEpoch, "t") },
 		"offset in the predecessor":     func(s *shard) { s.wantErr(s.alter("t", 1, 3), nil) },
-		"subscribed before version 5": func(s *shard) {
-			s.deleteTopic("t")
-			s.version5 = false
-			epoch := s.beat("a", JoinEpoch, "t").Epoch
-			s.version5 = true
-			s.growTopic("u") // finalizing changes the metadata too
-			s.beat("a", epoch)
-		},
 	}
 	events := map[string]func(*shard){
 		"nothing":       func(*shard) {},
@@ -63,7 +55,7 @@ func TestTopicThatIsNewerThanTheGroupStartsAtZero(t *testing.T) {
 		for first, whileMissing := range events {
 			for second, afterCreation := range events {
 				t.Run(fmt.Sprint(state, "/", first, "/", second), func(t *testing.T) {
-					s := newVersion5Shard(t)
+					s := newShard(t)
 					prepare(s)
 					s.deleteTopic("t")
 					whileMissing(s)
@@ -77,7 +69,7 @@ func TestTopicThatIsNewerThanTheGroupStartsAtZero(t *testing.T) {
 }
 
 func TestTopicThatIsOlderThanTheGroupFollowsItsReset(t *testing.T) {
-	s := newVersion5Shard(t)
+	s := newShard(t)
 	s.beat("a", JoinEpoch, "u")
 	s.createTopic("t", 2)
 	s.beat("a", JoinEpoch, "u", "t")
@@ -102,7 +94,7 @@ func TestPromotedMirrorFollowsTheReset(t *testing.T) {
 			"sweep":     (*shard).sweep,
 		} {
 			t.Run(state+"/"+event, func(t *testing.T) {
-				s := newVersion5Shard(t)
+				s := newShard(t)
 				prepare(s)
 				s.beat("a", JoinEpoch, "t")
 				if !s.topics.IsMirror("t") {
@@ -141,29 +133,26 @@ func TestCopiedGroupStartsAtZeroWhereItHasNoPosition(t *testing.T) {
 
 	for state, prepare := range before {
 		for event, beforePromotion := range events {
-			for _, version5 := range []bool{false, true} {
-				t.Run(fmt.Sprint(state, "/", event, "/", version5), func(t *testing.T) {
-					s := newShard(t)
-					s.version5 = version5
-					s.setMirror("t", true)
-					prepare(s)
-					s.wantErr(s.alter("t", 0, 3), nil)
-					s.wantErr(s.alter("t", 1, NoOffset), nil)
-					s.growTopic("t")
-					beforePromotion(s)
+			t.Run(fmt.Sprint(state, "/", event), func(t *testing.T) {
+				s := newShard(t)
+				s.setMirror("t", true)
+				prepare(s)
+				s.wantErr(s.alter("t", 0, 3), nil)
+				s.wantErr(s.alter("t", 1, NoOffset), nil)
+				s.growTopic("t")
+				beforePromotion(s)
 
-					s.setMirror("t", false)
-					s.failOver()
-					s.growTopic("t")
-					s.wantStarts("t", 3, 0, 0, 0)
-				})
-			}
+				s.setMirror("t", false)
+				s.failOver()
+				s.growTopic("t")
+				s.wantStarts("t", 3, 0, 0, 0)
+			})
 		}
 	}
 }
 
 func TestGroupWhoseCopiedOffsetsAreDeletedFollowsTheReset(t *testing.T) {
-	s := newVersion5Shard(t)
+	s := newShard(t)
 	s.setMirror("t", true)
 	s.wantErr(s.alter("t", 0, 3), nil)
 	s.wantErr(s.deleteOffsets("t"), nil)
@@ -183,7 +172,7 @@ func TestDeletedOffsetsInANewTopicFollowTheReset(t *testing.T) {
 	} {
 		for _, joined := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, "/", joined), func(t *testing.T) {
-				s := newVersion5Shard(t)
+				s := newShard(t)
 				s.beat("a", JoinEpoch, "new")
 				s.createTopic("new", 2)
 				if joined {
@@ -200,7 +189,7 @@ func TestDeletedOffsetsInANewTopicFollowTheReset(t *testing.T) {
 }
 
 func TestOnlyAFirstSubscriptionNeedsConfirmedTopics(t *testing.T) {
-	s := newVersion5Shard(t)
+	s := newShard(t)
 	unconfirmed := func(member string) error {
 		r, _ := Check(Heartbeat{Group: "g", Member: member, Topics: []string{"t"}})
 		return s.Heartbeat(s.now, r).Err
@@ -215,7 +204,7 @@ func TestOnlyAFirstSubscriptionNeedsConfirmedTopics(t *testing.T) {
 }
 
 func TestOriginExpiresLongAfterItsTopic(t *testing.T) {
-	s := newVersion5Shard(t)
+	s := newShard(t)
 	s.beat("a", JoinEpoch, "t")
 	s.expireAfter(10 * retention)
 
@@ -236,7 +225,7 @@ func TestOriginExpiresLongAfterItsTopic(t *testing.T) {
 }
 
 func TestOriginsOfAGroupAreLimited(t *testing.T) {
-	s := newVersion5Shard(t)
+	s := newShard(t)
 	topics := []string{strings.Repeat("no topic has such a name", 20)}
 	for i := range 20_000 {
 		topics = append(topics, fmt.Sprint("topic-", i))

@@ -184,7 +184,7 @@ func (gr *group) deletePosition(now store.Time, at store.Partition) error {
 	g := gr.owner
 	t := lookUp(g.topics, at.Topic)
 
-	if first := gr.firstNew(t); at.Index >= first && g.config.StoresOrigins() && !t.mirror {
+	if first := gr.firstNew(t); at.Index >= first && !t.mirror {
 		for other := (store.Partition{Topic: at.Topic, Index: first}); other.Index < t.Partitions; other.Index++ {
 			if other == at || g.store.Position(gr.name, other).TopicID == t.ID {
 				continue

@@ -42,10 +42,10 @@ func TestAddedPartitionsStartAtZero(t *testing.T) {
 		t.Errorf("start offsets = %d and %d, want 0 in the added partition and 7 in the other", added.Start, old.Start)
 	}
 
-	// Below cluster version 5, a new topic of that name has its own number of partitions.
+	// A new topic of that name inherits no position, and is newer than the group.
 	s.createTopic("t", 4)
-	if old, p := s.stored("t", 0), s.must(s.join("t", 3, 8)); old.Exists() || p.Start != 8 || s.positionCount() != 1 {
-		t.Errorf("positions in the new topic = %+v and %+v, want none and offset 8", old, p)
+	if old, p := s.stored("t", 0), s.must(s.join("t", 3, 8)); old.Exists() || p.Start != 0 || s.positionCount() != 1 {
+		t.Errorf("positions in the new topic = %+v and %+v, want none and offset 0", old, p)
 	}
 }
 
@@ -215,7 +215,7 @@ func (m *model) heartbeat(topic string) {
 		a := m.beat(id, JoinEpoch, topic)
 		m.wantErr(a.Err, nil)
 		m.members[id], m.exists = &modelMember{topic, a.Epoch, fmt.Sprint(a.Assignment), m.now}, true
-		m.subscribe(topic)
+		m.begin(topic)
 		return
 	case m.rng.IntN(2) == 0:
 		m.wantErr(m.beat(id, LeaveEpoch).Err, nil)
@@ -226,7 +226,7 @@ func (m *model) heartbeat(topic string) {
 	var topics []string
 	if m.rng.IntN(4) == 0 {
 		c.topic, topics = topic, []string{topic}
-		m.subscribe(topic)
+		m.begin(topic)
 	}
 	a := m.beat(id, c.epoch, topics...)
 	m.wantErr(a.Err, nil)
@@ -241,12 +241,6 @@ func (m *model) heartbeat(topic string) {
 	}
 	if want := fmt.Sprint([]Topic{m.topics.byName[c.topic]}); c.assignment != want {
 		m.t.Fatalf("%s has %s, want %s", id, c.assignment, want)
-	}
-}
-
-func (m *model) subscribe(topic string) {
-	if m.version5 {
-		m.begin(topic)
 	}
 }
 
@@ -363,7 +357,7 @@ func (m *model) recreate(topic string) {
 
 	_, read := m.firstCount[topic]
 	m.forget(topic)
-	if read && m.version5 {
+	if read {
 		m.firstCount[topic] = 0
 	}
 }
@@ -403,9 +397,8 @@ func (m *model) checkLog() {
 func TestGroupMatchesAModel(t *testing.T) {
 	for seed := range uint64(testsize.Pick(12, 40)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			newOfVersion := []func(testing.TB) *shard{newShard, newVersion5Shard}[seed%2]
 			m := &model{
-				shard: newOfVersion(t), rng: rand.New(rand.NewPCG(seed, 0)), members: map[string]*modelMember{},
+				shard: newShard(t), rng: rand.New(rand.NewPCG(seed, 0)), members: map[string]*modelMember{},
 				positions: map[store.Partition]share.Position{}, firstCount: map[string]int32{},
 			}
 			for range 120 {

@@ -25,7 +25,7 @@ func (s *shard) wantDescribed(partitions []store.Partition, want string) {
 }
 
 func TestStartsIncludeThePartitionsThatHaveNotJoined(t *testing.T) {
-	s := newVersion5Shard(t)
+	s := newShard(t)
 	s.wantErr(s.alter("t", 0, 3), nil)
 	s.beat("a", JoinEpoch, "u", "new")
 	s.growTopic("t")
@@ -54,7 +54,7 @@ func (s *shard) list(wanted func([16]byte, int32) bool) share.Listing {
 }
 
 func TestListerWorksInStepsUntilItHasNoRoom(t *testing.T) {
-	s := newVersion5Shard(t)
+	s := newShard(t)
 	s.createTopic("large", 10_000)
 	for group, topic := range map[string]string{"a": "u", "deleted": "u", "full": "large", "later": "t"} {
 		rows, err := s.AlterOffsets(s.now, group, s.commitOf(topic, 0, 3))
@@ -81,7 +81,7 @@ func TestListerWorksInStepsUntilItHasNoRoom(t *testing.T) {
 }
 
 func TestListHasEveryWantedPartitionOfATopic(t *testing.T) {
-	s := newVersion5Shard(t)
+	s := newShard(t)
 	s.wantErr(s.alter("t", 0, 3), nil)
 	s.growTopic("t")
 	s.growTopic("t")
@@ -97,7 +97,7 @@ func TestListHasEveryWantedPartitionOfATopic(t *testing.T) {
 
 func TestListCountsWhatDoesNotFit(t *testing.T) {
 	const partitions = 10_000
-	s := newVersion5Shard(t)
+	s := newShard(t)
 	s.createTopic("t", partitions)
 	s.wantErr(s.alter("t", 0, 3), nil)
 	s.wantErr(s.alter("u", 0, 3), nil)

@@ -11,7 +11,7 @@ import (
 
 // sampleShard has a header, an origin, a member and a position.
 func sampleShard(t testing.TB) *shard {
-	s := newVersion5Shard(t)
+	s := newShard(t)
 	s.want(s.send(Heartbeat{Group: "g", Member: "m", Rack: new("r"), ClientID: "c", ClientHost: "h", Topics: []string{"t"}}), "2 partitions of t")
 	s.must(s.join("t", 1, 5))
 	s.flush()

@@ -139,8 +139,8 @@ type Lifetime struct {
 }
 
 // The tagged fields of OffsetCommitValue that store a Lifetime. Kafka writes value version 1
-// instead, which has no topic ID: release 0.1.0 would delete such an offset as one of a deleted
-// topic, while it skips unknown tags. The numbers are far from Kafka's own.
+// instead, which has no topic ID, so the offset would count as one of a deleted topic.
+// The numbers are far from Kafka's own.
 const (
 	retentionTag = 10_000
 	timestampTag = 10_001

@@ -209,7 +209,7 @@ const (
 	RecordBytesMax = 32 << 20
 )
 
-// SetBatchLimit lowers BatchLimit to the size of the largest batch that the log accepts, in bytes.
+// SetBatchLimit lowers BatchLimit, so that tests reach it with small groups.
 func (s *Store) SetBatchLimit(bytes int) { s.batchLimit = min(bytes, RecordBytesMax) }
 
 // BatchLimit returns the limit on a batch with one record, in bytes.

@@ -583,8 +583,7 @@ paths:
         be stored twice. An error of the API without `results` means that nothing was stored.
 
         A batch that is still making progress after 25 seconds ends with 422, because the whole body
-        would take as long again. Below cluster version 3, each record with an idempotency key needs a
-        write of its own, so send those in small batches.
+        would take as long again.
 
         The records of one partition are stored in request order. A record that is rejected for its
         own content does not affect records with other idempotency keys. After NOT_STORED or
@@ -1538,7 +1537,7 @@ components:
             header_case_mismatch: {type: string, description: "The name of a header that the leader has ignored in the last 24 hours, because it differs from `dedup.header` in case. Set `dedup.header.match=ignore-case`."}
             totals:
               type: object
-              description: Counts each acknowledged record once, from cluster version 3 on. The counts survive failovers and restarts, and are part of backups.
+              description: Counts each acknowledged record once. The counts survive failovers and restarts, and are part of backups.
               required: [stored, duplicate, conflicting, unchecked]
               properties:
                 stored: {type: integer, format: int64, description: "Records with a new idempotency key."}
@@ -1867,8 +1866,8 @@ components:
         conflict_unknown:
           type: boolean
           description: |
-            Present and true for a duplicate that may or may not be a conflict. That can happen below
-            cluster version 3, and if responses between nodes are lost repeatedly. It also happens to a
+            Present and true for a duplicate that may or may not be a conflict. That can happen if
+            responses between nodes are lost repeatedly. It also happens to a
             caller without READ on the topic after 10 conflicts, of which it regains one a minute. Send
             the record again later to find out.
         key_schema: {$ref: "#/components/schemas/UsedSchema"}

@@ -24,7 +24,7 @@ type Report struct {
 	Topic     [16]byte
 	Partition int32
 	Position
-	// Park asks whether the partition may drop the group's state. It needs cluster version 5.
+	// Park asks whether the partition may drop the group's state.
 	Park bool
 }
 

@@ -182,7 +182,7 @@ type KeyStats struct {
 	// Duplicates and Conflicts count the records that the node has found as the partition's leader,
 	// since the node started.
 	Duplicates, Conflicts int64
-	// Totals is nil below cluster version 3.
+	// Totals is nil if the response has none.
 	Totals *KeyTotals
 	// Spelling is the name of a header that recent records had instead of dedup.header, from which it
 	// differs only in case. It has at most 255 bytes.

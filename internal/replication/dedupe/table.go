@@ -10,7 +10,7 @@ import (
 // The versions of the rules in the package comment. A partition's version is stored in its log, so
 // that different builds make the same decisions.
 const (
-	// Rules1 is the version of release 0.1.0 and of cluster version 1.
+	// Rules1 is the version of cluster version 1.
 	Rules1 uint16 = 1
 	// Rules2 adds the reason BeforeLeaderChange, log append times and dropped batches.
 	Rules2 uint16 = 2

@@ -50,7 +50,7 @@ type keyLearner struct {
 // Learn makes a mirror's leader start to learn the keys from an offset on. It returns false if the
 // partition does not learn keys that way. k may be nil.
 func (k *State) Learn(goal batch.Offset) bool {
-	if k == nil || !learnsKeys(k.partition, k.host) {
+	if k == nil || !learnsKeys(k.partition) {
 		return false
 	}
 
@@ -75,9 +75,9 @@ func (k *State) Learned() (at raftid.Index, flush func() error) {
 	return k.learnedAt, flush
 }
 
-func learnsKeys(log Log, host Host) bool {
+func learnsKeys(log Log) bool {
 	settings, _ := log.Settings()
-	return settings.Mirror && settings.Enabled() && host.LearnsKeys()
+	return settings.Mirror && settings.Enabled()
 }
 
 // learnFrom starts the learner at the pending key floor, or gives it a new goal.
@@ -99,7 +99,7 @@ func keyChange(
 	want.Hashed = host.HashesPayloads()
 
 	c, differs = state.Reconfigure(want, revision, next, newSecret)
-	if !differs || !learnsKeys(log, host) {
+	if !differs || !learnsKeys(log) {
 		return c, differs, false
 	}
 
@@ -304,6 +304,6 @@ func Coverage(log Log, host Host, applied *keyrules.State, now time.Time, from b
 		IgnoreCase:   settings.IgnoreCase,
 		Expired:      state.FloorExpired(log.LogTime(now)),
 		Full:         state.Full(),
-		Learns:       learnsKeys(log, host),
+		Learns:       learnsKeys(log),
 	}}
 }

@@ -138,14 +138,16 @@ type Host interface {
 	NewKeySecret() keyrules.Secret
 	// CountKeys adds to the node's counters.
 	CountKeys(Counts)
-	// ReplicatesKeyCounts reports whether the cluster version allows keyrules.Counts in the log.
+
+	// A node always chooses the newest of these formats. The simulator also writes the older ones,
+	// so that it covers the logs that have them.
+
+	// ReplicatesKeyCounts reports whether to write keyrules.Counts to the log.
 	ReplicatesKeyCounts() bool
-	// HashesPayloads reports whether the cluster version allows keyrules.Settings.Hashed.
+	// HashesPayloads reports whether to set keyrules.Settings.Hashed.
 	HashesPayloads() bool
-	// DigestKind returns the newest kind of digest that the cluster version allows.
+	// DigestKind returns the kind of digest to write.
 	DigestKind() keyrules.DigestKind
-	// LearnsKeys reports whether the cluster version allows keyrules.Learned in the log.
-	LearnsKeys() bool
 }
 
 // TopicHost connects a partition to the others of its topic, and to __dedup_conflicts. No method

@@ -26,8 +26,7 @@ const (
 	duplicatesBytes = 8 + 2 + 4 + 4 + 8
 )
 
-// Flags in the byte that holds By. They need cluster version 3; release 0.2.0 rejects them as an
-// unknown dedup.by.
+// Flags in the byte that holds By. Logs have them from cluster version 3.
 const (
 	flagIgnoreCase = 0x40
 	flagTopicScope = 0x80

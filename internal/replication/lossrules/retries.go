@@ -18,7 +18,7 @@ import (
 // Suppose that a window has the batches A, B and C, and that A is lost. If the producer were only
 // expired, a retry of B would be stored twice. So the expire entry is followed by a duplicates frame for
 // each of B and C, which enters the batch into a new window with its original offset as the response.
-// Every replica gets the same state from these entries, also one of release 0.2.0.
+// Every replica gets the same state from these entries.
 
 // ForgetLost implements offlinelog.LossRules.
 func (Rules) ForgetLost(snap snapshot.Snapshot, loss offlinelog.Loss, keyFloor batch.Offset, entries offlinelog.EntryWalk) ([]seglog.Entry, error) {

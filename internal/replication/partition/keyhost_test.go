@@ -31,8 +31,6 @@ func (h *testHost) DigestKind() keyrules.DigestKind {
 	return keyrules.DigestOfKeys
 }
 
-func (h *testHost) LearnsKeys() bool { return !h.version4.Load() }
-
 var testCodecs keyrules.Codecs
 
 func (h *testHost) KeyCodecs() *keyrules.Codecs { return &testCodecs }

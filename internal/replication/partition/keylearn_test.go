@@ -164,7 +164,7 @@ func TestBatchesDoNotWaitForLearning(t *testing.T) {
 	wantAck(t, l.send(withHeaders(0, 35)), 0, 35)
 }
 
-func TestLearningNeedsAMirrorAndClusterVersion5(t *testing.T) {
+func TestLearningNeedsAMirror(t *testing.T) {
 	c, l := mirrorCluster(t, keyrules.ByNone)
 	l.copyRecords(0, 10)
 	c.setBy(keyrules.ByKey)
@@ -178,10 +178,6 @@ func TestLearningNeedsAMirrorAndClusterVersion5(t *testing.T) {
 		}
 	}
 	wantRejection("sealed", func() bool { return false })
-
-	l.version4.Store(true)
-	wantRejection("cluster version 4", unsealed)
-	l.version4.Store(false)
 
 	c.promote()
 	wantRejection("promoted", unsealed)

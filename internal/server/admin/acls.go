@@ -44,8 +44,6 @@ func (h *Handler) aclResultOf(err error) (r aclResult) {
 func (h *Handler) currentACLs(ctx context.Context) (*acl.Set, aclResult) {
 	err := h.Node.Refresh(ctx)
 	switch view := h.Node.Topics(); {
-	case view.Version() < metadata.Version2:
-		return nil, aclResult{errcode.SecurityDisabled, "ACLs are off: run `oncemq cluster finalize`, then `oncemq acl mode audit`"}
 	case err != nil:
 		return nil, aclResult{errcode.RequestTimedOut, msgUnconfirmed}
 	case !view.HasACLMode() && view.ACLs().Len() == 0 && view.FirstAdmin() == "" && len(h.Config.SuperUsers) == 0:

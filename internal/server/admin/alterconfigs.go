@@ -158,9 +158,13 @@ func (a *alteration) protectCoordinatorTopic() {
 	if settings.TopicKeys(a.change.Set).By != settings.KeyByNone {
 		a.reject(errcode.InvalidConfig, fmt.Errorf("%s of %s must be none", settings.KeyBySetting, a.target.topic.Name))
 	}
+
+	// A value that is too large to reach means the same as -1.
+	after := settings.Defaults().ForTopic(a.change.Set)
+	limited := map[string]bool{"retention.ms": after.Retention >= 0, "retention.bytes": after.RetentionBytes >= 0}
 	for _, name := range retentionConfigs {
-		value, set := a.change.Set[name]
-		if set && value != "-1" || !set && slices.Contains(a.change.Unset, name) {
+		_, set := a.change.Set[name]
+		if set && limited[name] || !set && slices.Contains(a.change.Unset, name) {
 			a.reject(errcode.InvalidConfig, fmt.Errorf("%s of %s must be -1", name, a.target.topic.Name))
 		}
 	}

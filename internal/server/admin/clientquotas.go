@@ -117,7 +117,6 @@ func (h *Handler) AlterClientQuotas(c *request.Call, req *kmsg.AlterClientQuotas
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
 	alterations := listQuotaAlterations(req)
-	h.fitQuotasToVersion(ctx, alterations)
 	valid := slices.DeleteFunc(slices.Clone(alterations), func(a *quotaAlteration) bool {
 		return a.code != errcode.None || len(a.change.Rates) == 0
 	})
@@ -172,30 +171,6 @@ func listQuotaAlterations(req *kmsg.AlterClientQuotasRequest) (alterations []*qu
 		alterations = append(alterations, a)
 	}
 	return alterations
-}
-
-// fitQuotasToVersion rejects the alterations that set a quota which the cluster version does not
-// have. It drops removals of such quotas, which cannot be set, so that the other keys still change.
-func (h *Handler) fitQuotasToVersion(ctx context.Context, alterations []*quotaAlteration) {
-	if h.Node.Topics().Version() == metadata.VersionMax {
-		return
-	}
-	unconfirmed := h.Node.Refresh(ctx) != nil // the cluster may have been finalized
-	version := h.Node.Topics().Version()
-	for _, a := range alterations {
-		for _, key := range slices.Sorted(maps.Keys(a.change.Rates)) {
-			single := quota.Change{Entity: a.change.Entity, Rates: map[string]float64{key: a.change.Rates[key]}}
-			switch err := version.Require(metadata.MinVersion(&metadata.AlterQuotas{Changes: []quota.Change{single}})); {
-			case err == nil || a.code != errcode.None:
-			case unconfirmed:
-				a.code, a.text = errcode.RequestTimedOut, msgUnconfirmed
-			case a.change.Rates[key] == 0:
-				delete(a.change.Rates, key)
-			default:
-				a.code, a.text = errcode.UnsupportedVersion, key+": "+err.Error()
-			}
-		}
-	}
 }
 
 // alterQuotas applies valid alterations with one command, or only checks that it would succeed.

@@ -8,7 +8,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
@@ -89,10 +88,6 @@ func TestClientQuotas(t *testing.T) {
 				t.Errorf("got %q, want %q", got, want)
 			}
 		}
-		want(alterQuotas(c, false, quotaEntry("user", oneByteRate))+alterQuotas(c, true, quotaEntry("user", oneByteRate)), "[35][35]")
-		if err := node.Finalize(t.Context(), nil); err != nil {
-			t.Fatal(err)
-		}
 		for _, invalid := range []kmsg.AlterClientQuotasRequestEntry{
 			quotaEntry("", oneByteRate), quotaEntry("user=", oneByteRate), quotaEntry("user=a user=b", oneByteRate),
 			quotaEntry("group=a", oneByteRate), quotaEntry("ip=example.com", oneConnection), quotaEntry("ip user", oneConnection),
@@ -135,7 +130,7 @@ func TestClientQuotas(t *testing.T) {
 }
 
 // Strimzi sends all of Kafka's keys for a user, and removes those that it does not set.
-func TestRemovingUnsetQuotasSucceedsAtEveryVersion(t *testing.T) {
+func TestRemovingUnsetQuotasSucceeds(t *testing.T) {
 	node := fakenode.New()
 	servertest.Run(t, server.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
 		var removals []quotaOp
@@ -146,18 +141,10 @@ func TestRemovingUnsetQuotasSucceedsAtEveryVersion(t *testing.T) {
 			quotaEntry("user", removals...), quotaEntry("ip", removals...), quotaEntry("user=a", append(removals, oneByteRate)...),
 			quotaEntry("user=b", quotaOp{Key: "request_percentage", Value: 12.5}), quotaEntry("ip=0:0:0:0:0:0:0:1", oneConnection),
 		}
-		for i, want := range []struct{ codes, quotas string }{
-			{"[0 0 35 35 35]", ""},
-			{"[0 0 0 35 35]", "user=a"},
-			{"[0 0 0 0 0]", "user=a, user=b request_percentage:12.5, ip=::1 connection_creation_rate:1"},
-		} {
-			if err := node.FinalizeTo(t.Context(), metadata.Version(i+1), nil); err != nil {
-				t.Fatal(err)
-			}
-			validated, codes, quotas := alterQuotas(c, true, entries...), alterQuotas(c, false, entries...), describeQuotas(c, "", false)
-			if validated != want.codes || codes != want.codes || quotas != want.quotas {
-				t.Errorf("version %d: validated %s, altered %s, described %q; want %+v", i+1, validated, codes, quotas, want)
-			}
+		const wantCodes, wantQuotas = "[0 0 0 0 0]", "user=a, user=b request_percentage:12.5, ip=::1 connection_creation_rate:1"
+		validated, codes, quotas := alterQuotas(c, true, entries...), alterQuotas(c, false, entries...), describeQuotas(c, "", false)
+		if validated != wantCodes || codes != wantCodes || quotas != wantQuotas {
+			t.Errorf("validated %s, altered %s, described %q; want %s and %q", validated, codes, quotas, wantCodes, wantQuotas)
 		}
 		if got := describeQuotas(c, "ip=0::1", true); got != "ip=::1 connection_creation_rate:1" {
 			t.Errorf("another spelling of the address has the quotas %q", got)

@@ -52,7 +52,7 @@ func (p *configParser) topicSettings(configs []kmsg.CreateTopicsRequestTopicConf
 		if err != nil {
 			return nil, err
 		}
-		settings.Store(own, known.Name, value)
+		own[known.Name] = value
 	}
 	if err := p.checkKeys(own, view); err != nil {
 		return nil, err
@@ -84,8 +84,8 @@ func ParseTopicConfigs(configs, static map[string]string, view *metadata.View) (
 // value that the cluster version does not allow.
 func canonicalValue(s settings.Setting, value string, version metadata.Version) (string, error) {
 	canonical, err := s.Canonical(value)
-	if err == nil {
-		err = version.Require(metadata.Version(s.MinVersion(canonical)))
+	if err == nil && s.NeedsVersion6(canonical) {
+		err = version.Require(metadata.Version6)
 	}
 	if err != nil {
 		return "", fmt.Errorf("%s=%.100s: %w", s.Name, strings.TrimSpace(value), err)
@@ -176,12 +176,6 @@ func (e *configEdit) source() settings.Source {
 
 // finish rejects a change whose values are valid one by one, but conflict.
 func (e *configEdit) finish() {
-	if e.target.group != "" && e.view.Version() < metadata.Version2 {
-		if len(e.change.Set) > 0 {
-			e.reject(errcode.InvalidConfig, fmt.Errorf("group configs: %w", metadata.ErrNotFinalized))
-		}
-		e.change = metadata.Change{} // there is nothing to remove
-	}
 	if e.code == errcode.None && e.target.group == "" {
 		e.finishKeys()
 	}
@@ -239,12 +233,8 @@ func (e *configEdit) set(s settings.Setting, value string) {
 	case e.change.Set == nil:
 		e.change.Set = make(metadata.Settings)
 	}
-	settings.Store(e.change.Set, s.Name, value)
-	for _, name := range settings.StoredNames(s.Name) {
-		if _, set := e.change.Set[name]; !set {
-			e.change.Unset = append(e.change.Unset, name)
-		}
-	}
+	e.change.Set[s.Name] = value
+	e.change.Unset = append(e.change.Unset, settings.StoredNames(s.Name)[1:]...)
 }
 
 // editedList returns a stored list with items appended or subtracted. As in Kafka, empty items are
@@ -343,7 +333,7 @@ func (e *configEdit) checkTopicKeys(after metadata.Settings) error {
 		for i, name := range pair {
 			other := pair[1-i]
 			relevant = relevant || e.named[name]
-			if !e.named[name] || e.named[other] || e.view.Version() < metadata.Version2 {
+			if !e.named[name] || e.named[other] {
 				continue
 			}
 			if e.change.If == nil {

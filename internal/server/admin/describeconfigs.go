@@ -42,7 +42,7 @@ func (h *Handler) DescribeConfigs(c *request.Call, req *kmsg.DescribeConfigsRequ
 	h.findShareDefaults(ctx, find.View, all)
 
 	d := newDescriber(h.layers(find.View), req.IncludeSynonyms, req.IncludeDocumentation)
-	d.view, d.version = find.View, find.View.Version()
+	d.view = find.View
 	resp := kmsg.NewPtrDescribeConfigsResponse()
 	return request.ReplyRows(c, d.fit(all), resp, &resp.Resources, len(all), func(i int) kmsg.DescribeConfigsResponseResource {
 		q, row := &all[i], kmsg.NewDescribeConfigsResponseResource()
@@ -154,9 +154,6 @@ type describer struct {
 	layers                  settings.Layers
 	synonyms, documentation bool
 	view                    *metadata.View // needed only for consumer groups
-	// version omits the configs that an older node may lack, unless they are set or requested.
-	// A tool that copies all configs may send them to such a node.
-	version metadata.Version
 
 	topics []settings.Setting
 	common []configRow // for topics without overrides, the usual case
@@ -168,7 +165,7 @@ type describer struct {
 type ownDefault struct{ name, value string }
 
 func newDescriber(layers settings.Layers, synonyms, documentation bool) *describer {
-	d := &describer{layers: layers, synonyms: synonyms, documentation: documentation, version: metadata.Version4, topics: settings.Topics()}
+	d := &describer{layers: layers, synonyms: synonyms, documentation: documentation, topics: settings.Topics()}
 	d.ownDefaults = map[ownDefault]configRow{}
 	for _, s := range d.topics {
 		d.common = append(d.common, d.row(s, layers.ResolveTopic(s, nil), false))
@@ -186,7 +183,7 @@ func (d *describer) rows(on configTarget, names []string) []configRow {
 	if on.group != "" {
 		stored := d.view.ShareSettings(on.group, on.defaults)
 		for _, s := range settings.Groups() {
-			if selects(names, s.Name) && (len(names) > 0 || int(d.version) >= s.KnownSince()) {
+			if selects(names, s.Name) {
 				rows = append(rows, d.row(s, d.layers.ResolveGroup(s, stored), false))
 			}
 		}
@@ -211,14 +208,13 @@ func selects(names []string, name string) bool {
 }
 
 func (d *describer) ofTopic(own map[string]string, names []string) []configRow {
-	if len(own) == 0 && len(names) == 0 && d.version >= metadata.Version4 {
+	if len(own) == 0 && len(names) == 0 {
 		return d.common
 	}
 	rows := d.buffer[:0]
 	for i, s := range d.topics {
 		switch _, set := own[s.Name]; {
 		case !selects(names, s.Name):
-		case !set && len(names) == 0 && int(d.version) < s.KnownSince():
 		case set:
 			rows = append(rows, d.row(s, d.layers.ResolveTopic(s, own), false))
 		case s.TopicDefault(own) != s.Default:

@@ -64,11 +64,8 @@ func (h *Handler) setReplicationFactor(ctx context.Context, a adminapi.Replicati
 	}
 	view := h.Node.Topics()
 	topic, ok := view.ByName(a.Topic)
-	switch {
-	case !ok:
+	if !ok {
 		return adminapi.Plan{}, fmt.Errorf("%w: %.300q", metadata.ErrUnknownTopic, a.Topic)
-	case view.Version() < metadata.Version2:
-		return adminapi.Plan{}, metadata.ErrNotFinalized
 	}
 	// A partition that already moves to this factor is no conflict, so a command can be repeated.
 	// Neither is an automatic move, which the operator's replaces.

@@ -18,13 +18,10 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// runFinalized serves nodes 7 to 10 at cluster version 2, with the topic of fakenode.ThreeNodes.
-func runFinalized(t *testing.T, f func(*testing.T, *fakenode.Node, *kafkatest.Client)) {
+// runOnFourNodes serves nodes 7 to 10, with the topic of fakenode.ThreeNodes.
+func runOnFourNodes(t *testing.T, f func(*testing.T, *fakenode.Node, *kafkatest.Client)) {
 	node := fakenode.ThreeNodes()
 	node.AddBroker(10, "")
-	if err := node.Finalize(t.Context(), nil); err != nil {
-		t.Fatal(err)
-	}
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) { f(t, node, c) })
 }
 
@@ -70,7 +67,7 @@ func settle(node *fakenode.Node, partition int32) {
 }
 
 func TestReassignmentIsListedUntilItEndsOrIsCanceled(t *testing.T) {
-	runFinalized(t, func(t *testing.T, node *fakenode.Node, c *kafkatest.Client) {
+	runOnFourNodes(t, func(t *testing.T, node *fakenode.Node, c *kafkatest.Client) {
 		codes, _ := reassign(c, true, move{Partition: 0, Replicas: []int32{10, 8, 9}}, move{Partition: 1, Replicas: []int32{8, 9}},
 			move{Partition: 2, Replicas: []int32{7, 8, 9}})
 		if _, p := placement(node, 0); !slices.Equal(codes, []int16{0, 0, 0}) || !p.Pinned {
@@ -90,7 +87,7 @@ func TestReassignmentIsListedUntilItEndsOrIsCanceled(t *testing.T) {
 }
 
 func TestInvalidReassignmentsFailAlone(t *testing.T) {
-	runFinalized(t, func(t *testing.T, _ *fakenode.Node, c *kafkatest.Client) {
+	runOnFourNodes(t, func(t *testing.T, _ *fakenode.Node, c *kafkatest.Client) {
 		codes, messages := reassign(c, false,
 			move{Partition: 0, Replicas: []int32{7, 8, 99}}, move{Partition: 0, Replicas: []int32{7, 8, 8}}, move{Partition: 0, Replicas: []int32{}},
 			move{Partition: 0, Replicas: []int32{7}}, move{Partition: 5, Replicas: []int32{7}}, move{Partition: -1},
@@ -103,7 +100,7 @@ func TestInvalidReassignmentsFailAlone(t *testing.T) {
 }
 
 func TestConcurrentReassignmentFailsOnlyItsPartition(t *testing.T) {
-	runFinalized(t, func(t *testing.T, node *fakenode.Node, c *kafkatest.Client) {
+	runOnFourNodes(t, func(t *testing.T, node *fakenode.Node, c *kafkatest.Client) {
 		node.BeforeReassign = func() {
 			if id, p := placement(node, 1); p.Settled() {
 				node.Mu.Lock()
@@ -121,7 +118,7 @@ func TestConcurrentReassignmentFailsOnlyItsPartition(t *testing.T) {
 
 // An empty list from stale metadata would tell kafka-reassign-partitions that the moves are over.
 func TestReassignmentsNeedConfirmedMetadata(t *testing.T) {
-	runFinalized(t, func(t *testing.T, node *fakenode.Node, c *kafkatest.Client) {
+	runOnFourNodes(t, func(t *testing.T, node *fakenode.Node, c *kafkatest.Client) {
 		node.RefreshFunc = func() error { return fmt.Errorf("no majority") }
 		codes, _ := reassign(c, true, move{Partition: 1, Replicas: []int32{9}})
 		listed := kafkatest.Ask[*kmsg.ListPartitionReassignmentsResponse](c, &kmsg.ListPartitionReassignmentsRequest{})
@@ -132,7 +129,7 @@ func TestReassignmentsNeedConfirmedMetadata(t *testing.T) {
 }
 
 func TestUnregisterBrokerDecommissions(t *testing.T) {
-	runFinalized(t, func(t *testing.T, node *fakenode.Node, c *kafkatest.Client) {
+	runOnFourNodes(t, func(t *testing.T, node *fakenode.Node, c *kafkatest.Client) {
 		for _, x := range []struct {
 			node int32
 			code int16
@@ -147,20 +144,16 @@ func TestUnregisterBrokerDecommissions(t *testing.T) {
 
 func TestUpdateFeaturesFinalizes(t *testing.T) {
 	node := fakenode.ThreeNodes()
-	node.ClusterStatus.Nodes = []adminapi.Node{{ID: 7, VersionMax: new(int16(1))}}
+	node.ClusterStatus.Nodes = []adminapi.Node{{ID: 7, VersionMax: new(int16(5))}}
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
-		if codes, messages := reassign(c, true, move{Partition: 1, Replicas: []int32{9}}); codes[0] != 35 || !strings.Contains(messages, "oncemq cluster finalize") {
-			t.Errorf("reassignment at version 1: code %d, %q; want UNSUPPORTED_VERSION and the remedy", codes[0], messages)
-		}
 		for _, x := range []struct {
 			feature            string
 			level              int16
 			validateOnly       bool
 			code, levelAfterIt int16
 		}{
-			{"metadata.version", 2, false, 95, 1}, {"oncemq.version", 99, false, 95, 1}, {"oncemq.version", 1, false, 0, 1},
-			{"oncemq.version", 2, true, 96, 1}, {"oncemq.version", 2, false, 0, 2}, {"oncemq.version", 1, false, 95, 2},
-			{"oncemq.version", 3, false, 0, 3},
+			{"metadata.version", 2, false, 95, 5}, {"oncemq.version", 99, false, 95, 5}, {"oncemq.version", 5, false, 0, 5},
+			{"oncemq.version", 6, true, 96, 5}, {"oncemq.version", 6, false, 0, 6}, {"oncemq.version", 5, false, 95, 6},
 		} {
 			resp := kafkatest.Ask[*kmsg.UpdateFeaturesResponse](c, &kmsg.UpdateFeaturesRequest{Version: 1, ValidateOnly: x.validateOnly,
 				FeatureUpdates: []kmsg.UpdateFeaturesRequestFeatureUpdate{{Feature: x.feature, MaxVersionLevel: x.level, UpgradeType: 1}}})
@@ -172,16 +165,15 @@ func TestUpdateFeaturesFinalizes(t *testing.T) {
 	})
 }
 
-// Kafka's features can be set to the levels that the cluster version implies, and to no others.
-func TestKafkaFeaturesFollowTheClusterVersion(t *testing.T) {
+// Kafka's features can be set only to the levels that they have.
+func TestKafkaFeaturesAreFixed(t *testing.T) {
 	servertest.Run(t, request.Config{}, fakenode.ThreeNodes(), func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
 		for _, x := range []struct {
-			updates          string
-			code, groupLevel int16
+			updates string
+			code    int16
 		}{
-			{"group.version=1", 95, 0}, {"group.version=0", 0, 0}, {"oncemq.version=2 share.version=1", 95, 0},
-			{"group.version=1 oncemq.version=2", 0, 1}, {"group.version=1", 0, 1}, {"share.version=0", 0, 1},
-			{"group.version=0", 95, 1}, {"group.version=2", 95, 1}, {"group.version=1 group.version=1", 42, 1},
+			{"group.version=1 oncemq.version=6", 0}, {"share.version=2", 0}, {"eligible.leader.replicas.version=0", 0},
+			{"share.version=1", 95}, {"group.version=0", 95}, {"group.version=2", 95}, {"group.version=1 group.version=1", 42},
 		} {
 			req := &kmsg.UpdateFeaturesRequest{Version: 2}
 			for update := range strings.FieldsSeq(x.updates) {
@@ -193,7 +185,7 @@ func TestKafkaFeaturesFollowTheClusterVersion(t *testing.T) {
 			for _, f := range versions.FinalizedFeatures {
 				levels[f.Name] = f.MaxVersionLevel
 			}
-			if code != x.code || levels["group.version"] != x.groupLevel {
+			if code != x.code || levels["group.version"] != 1 || levels["share.version"] != 2 {
 				t.Errorf("%+v: code %d, finalized levels %v", x, code, levels)
 			}
 		}
@@ -201,7 +193,7 @@ func TestKafkaFeaturesFollowTheClusterVersion(t *testing.T) {
 }
 
 func TestDescribeQuorum(t *testing.T) {
-	runFinalized(t, func(t *testing.T, node *fakenode.Node, c *kafkatest.Client) {
+	runOnFourNodes(t, func(t *testing.T, node *fakenode.Node, c *kafkatest.Client) {
 		describe := func(topic string) (kmsg.DescribeQuorumResponseTopicPartition, []kmsg.DescribeQuorumResponseNode) {
 			resp := kafkatest.Ask[*kmsg.DescribeQuorumResponse](c, &kmsg.DescribeQuorumRequest{Version: 2,
 				Topics: []kmsg.DescribeQuorumRequestTopic{{Topic: topic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}})
@@ -233,7 +225,7 @@ func TestDescribeQuorum(t *testing.T) {
 }
 
 func TestAdminAPIIsAdvertisedOnlyToTheCommandLine(t *testing.T) {
-	runFinalized(t, func(t *testing.T, _ *fakenode.Node, c *kafkatest.Client) {
+	runOnFourNodes(t, func(t *testing.T, _ *fakenode.Node, c *kafkatest.Client) {
 		for _, name := range []string{"librdkafka", adminapi.SoftwareName} {
 			keys := kafkatest.Ask[*kmsg.ApiVersionsResponse](c, &kmsg.ApiVersionsRequest{Version: 4, ClientSoftwareName: name, ClientSoftwareVersion: "1"}).ApiKeys
 			if listed := keys[len(keys)-1].ApiKey == int16(wire.KeyAdmin); listed != (name == adminapi.SoftwareName) {
@@ -245,7 +237,7 @@ func TestAdminAPIIsAdvertisedOnlyToTheCommandLine(t *testing.T) {
 
 // The requests run in order on one connection, and only one of them changes something.
 func TestAdminOperations(t *testing.T) {
-	runFinalized(t, func(t *testing.T, node *fakenode.Node, c *kafkatest.Client) {
+	runOnFourNodes(t, func(t *testing.T, node *fakenode.Node, c *kafkatest.Client) {
 		for _, x := range []struct {
 			operation, arguments string
 			code                 int16

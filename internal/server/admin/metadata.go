@@ -222,7 +222,7 @@ func (h *Handler) autoCreate(ctx context.Context, c *request.Call, guard *reques
 	var missing []*metadataRow
 	for i := range rows {
 		if row := &rows[i]; row.topic == nil && row.code == errcode.UnknownTopicOrPartition {
-			if from := metadata.TraitsOf(*row.name).NoAutoCreateFrom; from != 0 && guard.View.Version() >= from {
+			if metadata.TraitsOf(*row.name).NoAutoCreate {
 				continue // a consumer that starts early must not take the name
 			}
 			if guard.View.DeletedWithKeys(*row.name) {

@@ -49,9 +49,6 @@ func (m mirrors) create(ctx context.Context, a adminapi.NewMirror) (none struct{
 	if err != nil {
 		return none, err
 	}
-	if err := find.View.Version().Require(metadata.Version4); err != nil {
-		return none, fmt.Errorf("create a mirror: %w", err)
-	}
 
 	t := topicCreation{requested: asTopic(a)}
 	t.code, t.text = m.h.newCreationCheck(find).check(&t)

@@ -20,7 +20,7 @@ import (
 func (e *configEdit) finishReplacement() {
 	removed := e.removeOmitted()
 	e.finish()
-	if e.code != errcode.None || e.target.group != "" || e.view.Version() < metadata.Version2 {
+	if e.code != errcode.None || e.target.group != "" {
 		return
 	}
 

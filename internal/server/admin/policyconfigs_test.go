@@ -1,7 +1,6 @@
 package admin_test
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -70,12 +69,7 @@ func TestCompactionConfigs(t *testing.T) {
 	node.PlaceTopic("__consumer_offsets", [][]int32{{fakenode.ID}}, metadata.Settings{"retention.ms": "-1", "retention.bytes": "-1"})
 	node.Mu.Unlock()
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		const needsFinalize = ": this needs cluster version 2: upgrade all nodes, then run `oncemq cluster finalize`"
 		runConfigSteps(t, c, []configStep{
-			{orders, opSet, "cleanup.policy=compact", "40 cleanup.policy=compact" + needsFinalize, "delete 5:"},
-			{orders, nil, "cleanup.policy=", "40 cleanup.policy=" + needsFinalize, "delete 5:"},
-			{all, opAppend, "log.cleanup.policy=compact", "40 log.cleanup.policy=delete,compact" + needsFinalize, "missing"},
-			{self, opSet, "log.cleanup.policy=compact", "40 log.cleanup.policy=compact" + needsFinalize, "delete 5:"},
 			{orders, opSet, "delete.retention.ms=5", "0", "5 1:delete.retention.ms=5 5:log.cleaner.delete.retention.ms=86400000"},
 		})
 		finalize(t, h)
@@ -136,9 +130,6 @@ func TestGroupConfigs(t *testing.T) {
 			return text
 		}
 		const session, heartbeat = "consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"
-		runConfigSteps(t, c, []configStep{
-			{g, opSet, session + "=50000", "40 group configs: this needs cluster version 2", "45000 5:group." + session + "=45000"},
-		})
 		finalize(t, h)
 		runConfigSteps(t, c, []configStep{
 			{g, opSet, session + "=50000", "0", "50000 8:" + session + "=50000 5:group." + session + "=45000"},
@@ -184,7 +175,6 @@ func TestIdempotencyKeyConfigs(t *testing.T) {
 	node.AddTopic("__consumer_offsets", 1)
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		runConfigSteps(t, c, []configStep{
-			{orders, opSet, "dedup.by=header", "40 dedup.by=header: this needs cluster version 2: upgrade all nodes, then run `oncemq cluster finalize`", "none 5:"},
 			{orders, opSet, "dedup.by=none", "0", "none 1:"},
 			{orders, opSet, "dedup.header=LogAppendTime", "0", "LogAppendTime 1:"},
 		})
@@ -235,36 +225,14 @@ func TestIdempotencyKeyConfigs(t *testing.T) {
 	})
 }
 
-func TestKeyConfigsOfVersion3(t *testing.T) {
+func TestKeyScopeConfigs(t *testing.T) {
 	orders, node := configResource{ofTopic, "orders"}, fakenode.New()
 	node.AddTopic("orders", 1)
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		if err := node.FinalizeTo(t.Context(), metadata.Version2, nil); err != nil {
-			t.Fatal(err)
-		}
-		for _, change := range []string{"dedup.scope=topic", "dedup.header.match=ignore-case", "dedup.conflict=dead-letter"} {
-			want := "40 " + change + ": this needs cluster version 3: upgrade all nodes, then run `oncemq cluster finalize`"
-			name, value, _ := strings.Cut(change, "=")
-			for _, validateOnly := range []bool{false, true} {
-				create := &kmsg.CreateTopicsRequest{Version: 7, ValidateOnly: validateOnly, Topics: []kmsg.CreateTopicsRequestTopic{{
-					Topic: "new", NumPartitions: 1, ReplicationFactor: 1, Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: name, Value: &value}},
-				}}}
-				row := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, create).Topics[0]
-				for path, got := range map[string]string{
-					"create":  fmt.Sprint(row.ErrorCode, " ", *cmp.Or(row.ErrorMessage, new(""))),
-					"replace": alter(c, orders, nil, validateOnly, change),
-					"set":     alter(c, orders, opSet, validateOnly, change),
-				} {
-					if got != want {
-						t.Errorf("%s, validate only %t: response %q, want %q", path, validateOnly, got, want)
-					}
-				}
-			}
-		}
 		runConfigSteps(t, c, []configStep{
 			{orders, nil, "dedup.scope=partition|dedup.header.match=exact|dedup.conflict=reject", "0", "partition 1:"},
-			{orders, opDelete, "dedup.scope=", "0", "missing"},
-			{orders, opDelete, "dedup.header.match=", "0", "missing"},
+			{orders, opDelete, "dedup.scope=", "0", "partition 5:"},
+			{orders, opDelete, "dedup.header.match=", "0", "exact 5:"},
 		})
 		finalize(t, h)
 		const excluded = "40 dedup.scope=topic cannot be combined with dedup.by=content"
@@ -281,15 +249,7 @@ func TestKeyConfigsOfVersion3(t *testing.T) {
 func TestConnectionLimitConfigs(t *testing.T) {
 	self, all := configResource{ofBroker, "7"}, configResource{ofBroker, ""}
 	servertest.Run(t, request.Config{}, fakenode.New(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		if err := h.Node.FinalizeTo(t.Context(), metadata.Version2, nil); err != nil {
-			t.Fatal(err)
-		}
 		const overrides = "max.connections.per.ip.overrides"
-		for _, change := range []string{"max.connections=5", "max.connections.per.ip=5", overrides + "=::1:5"} {
-			const needsFinalize = ": this needs cluster version 3: upgrade all nodes, then run `oncemq cluster finalize`"
-			runConfigSteps(t, c, []configStep{{all, opSet, change, "40 " + change + needsFinalize, "missing"}})
-		}
-		finalize(t, h)
 		runConfigSteps(t, c, []configStep{
 			{all, opSet, "max.connections=5", "0", "5 3:"},
 			{self, opSet, "max.connections=6", "0", "6 2:"},
@@ -313,7 +273,7 @@ func TestRemovingUnsetConfigsSucceedsAtEveryVersion(t *testing.T) {
 				removals = append(removals, s.Name+"=")
 			}
 		}
-		for version := metadata.Version1; version <= metadata.VersionMax; version++ {
+		for version := metadata.VersionMin; version <= metadata.VersionMax; version++ {
 			if err := node.FinalizeTo(t.Context(), version, nil); err != nil {
 				t.Fatal(err)
 			}

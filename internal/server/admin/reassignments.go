@@ -145,7 +145,7 @@ func (h *Handler) ListPartitionReassignments(c *request.Call, req *kmsg.ListPart
 	find := c.ConfirmedResolver(ctx)
 	resp := kmsg.NewPtrListPartitionReassignmentsResponse()
 	const response, topic, partition, replica = 16, 16, 16, 8 // upper bounds on the fixed parts
-	if find.Unconfirmed && find.View.Version() > metadata.Version1 {
+	if find.Unconfirmed {
 		resp.ErrorCode, resp.ErrorMessage = int16(errcode.RequestTimedOut), new(msgUnconfirmed)
 		return c.Reply(response+len(msgUnconfirmed), func() kmsg.Response { return resp })
 	}

@@ -3,7 +3,6 @@ package admin_test
 import (
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
@@ -22,35 +21,13 @@ func TestShareGroupConfigs(t *testing.T) {
 		enable, prefix      = "errors.deadletterqueue.group.enable", topic + ".prefix"
 		backoff, backoffMax = "share.retry.backoff.ms", "share.retry.backoff.max.ms"
 		records             = "share.fetch.max.records"
-		needs               = ": this needs cluster version 4"
 	)
 	g, dlq, all := configResource{ofGroup, "workers"}, configResource{ofTopic, "dlq.orders"}, configResource{ofBroker, ""}
 	node := fakenode.New()
 	node.AddTopic("dlq.orders", 1)
 
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		if err := node.FinalizeTo(t.Context(), metadata.Version3, nil); err != nil {
-			t.Fatal(err)
-		}
-		runConfigSteps(t, c, []configStep{
-			{g, opSet, limit + "=5", "40 " + limit + "=5" + needs, "missing"},
-			{dlq, opSet, enable + "=true", "40 " + enable + "=true" + needs, "false 5:"},
-			{dlq, opSet, enable + "=false", "0", "false 1:"},
-			{all, opSet, prefix + "=x", "40 " + prefix + "=x" + needs, "missing"},
-		})
-
-		// A node of release 0.4.0 would deliver at once, and without the limit.
-		if err := node.FinalizeTo(t.Context(), metadata.Version4, nil); err != nil {
-			t.Fatal(err)
-		}
-		for _, name := range []string{backoff, backoffMax, records} {
-			runConfigSteps(t, c, []configStep{{g, opSet, name + "=5", "40 " + name + "=5: this needs cluster version 5", "missing"}})
-		}
-
-		// A node of release 0.5.0 would drop a record after two attempts.
-		if err := node.FinalizeTo(t.Context(), metadata.Version5, nil); err != nil {
-			t.Fatal(err)
-		}
+		// A node that supports only version 5 would drop a record after two attempts.
 		runConfigSteps(t, c, []configStep{{g, opSet, limit + "=-1", "40 " + limit + "=-1: this needs cluster version 6", "5 5:group." + limit}})
 
 		finalize(t, h)

@@ -13,23 +13,18 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-func TestTransactionsAreEnabledOnlyForAFinalizedCluster(t *testing.T) {
+func TestTransactionsAreEnabledOnlyForTheWholeCluster(t *testing.T) {
 	node, set := fakenode.New(), kmsg.IncrementalAlterConfigOpSet
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		for _, x := range []struct {
-			version      metadata.Version
 			broker, want string
 		}{
-			{metadata.Version2, "", "40 transactions.enable=TRUE: this needs cluster version 3: upgrade all nodes, then run `oncemq cluster finalize`"},
-			{metadata.Version3, "7", "40 transactions.enable can only be set for the whole cluster"},
-			{metadata.Version3, "", "0"},
+			{"7", "40 transactions.enable can only be set for the whole cluster"},
+			{"", "0"},
 		} {
-			if err := node.FinalizeTo(t.Context(), x.version, nil); err != nil {
-				t.Fatal(err)
-			}
 			got := alter(c, configResource{ofBroker, x.broker}, &set, false, "transactions.enable= TRUE")
 			if enabled := node.Topics().TransactionsEnabled(); !strings.HasPrefix(got, x.want) || enabled != (x.want == "0") {
-				t.Errorf("version %d, broker %q: response = %s, enabled = %t, want %s", x.version, x.broker, got, enabled, x.want)
+				t.Errorf("broker %q: response = %s, enabled = %t, want %s", x.broker, got, enabled, x.want)
 			}
 		}
 	})

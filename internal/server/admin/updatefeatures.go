@@ -29,7 +29,7 @@ const (
 )
 
 // ShareFeature is Kafka's feature whose level 1 enables share groups (KIP-932), and level 2 their dead
-// letters. It is at ShareLevel from cluster version 4, and absent before.
+// letters. It is always at ShareLevel.
 const (
 	ShareFeature = "share.version"
 	ShareLevel   = 2
@@ -71,34 +71,30 @@ func (h *Handler) updateFeatures(ctx context.Context, req *kmsg.UpdateFeaturesRe
 		version = int16(h.Node.Topics().Version())
 	}
 	for _, u := range req.FeatureUpdates {
-		if text := featureRejection(u.Feature, u.MaxVersionLevel, version, h.Node.Topics().HasTransactions()); text != "" {
+		if text := featureRejection(u.Feature, u.MaxVersionLevel, h.Node.Topics().HasTransactions()); text != "" {
 			return errcode.InvalidUpdateVersion, text
 		}
 	}
 	return h.raiseVersion(ctx, version, req.ValidateOnly)
 }
 
-// featureRejection returns why a feature cannot have a level at a cluster version, or "". Level 0
+// featureRejection returns why a feature cannot have a level, or "". Level 0
 // disables a feature, and so is true of those that OnceMQ lacks.
-func featureRejection(feature string, level, version int16, hasTransactions bool) string {
+func featureRejection(feature string, level int16, hasTransactions bool) string {
 	switch {
 	case feature == TransactionFeature && hasTransactions:
 		if level != TransactionLevel {
 			return TransactionFeature + " must be 2: use the cluster setting transactions.enable to turn transactions off"
 		}
-	case feature == GroupFeature && version >= int16(metadata.Version2):
+	case feature == GroupFeature:
 		if level != 1 {
 			return GroupFeature + " must be 1: the consumer protocol is always enabled"
 		}
-	case feature == ShareFeature && version >= int16(metadata.Version4):
+	case feature == ShareFeature:
 		if level != ShareLevel {
 			return ShareFeature + " must be 2: share groups are always enabled"
 		}
 	case feature == VersionFeature, level == 0:
-	case feature == ShareFeature:
-		return ShareFeature + " is 0 below cluster version 4: run `oncemq cluster finalize` to raise it to 2"
-	case feature == GroupFeature:
-		return GroupFeature + " is 0 at cluster version 1: run `oncemq cluster finalize` to raise it to 1"
 	default:
 		return fmt.Sprintf("unsupported feature %.100q: the features are %s and %s", feature, GroupFeature, VersionFeature)
 	}

@@ -60,11 +60,7 @@ func TestUserScramCredentials(t *testing.T) {
 				t.Errorf("got %q, want %q", got, want)
 			}
 		}
-		want(alterUsers(c, nil, set("a", 1, 4096)), "a:35") // at cluster version 1
 		want(describeUsers(c), "0")
-		if err := h.Node.Finalize(t.Context(), nil); err != nil {
-			t.Fatal(err)
-		}
 		want(alterUsers(c, nil, set("b", 2, 16384), set("a", 1, 4096), set("b", 1, 5000)), "b:0 a:0")
 		const both = "0 a:0/1=4096 b:0/1=5000/2=16384"
 		want(describeUsers(c), both)

@@ -319,9 +319,7 @@ func (h *Handler) addKeyStats(row *kmsg.ListOffsetsResponseTopicPartition, l *lo
 		Duplicates: counts.Duplicates,
 		Conflicts:  counts.Conflicts,
 		Unread:     status.KeysUnread,
-	}
-	if h.Node.Topics().Version() >= metadata.Version3 {
-		stats.Totals = new(wire.KeyTotals(status.KeyTotals))
+		Totals:     new(wire.KeyTotals(status.KeyTotals)),
 	}
 	if configured.MissesHeader(counts.Spelling) { // the settings may have been corrected since
 		stats.Spelling = counts.Spelling

@@ -76,9 +76,6 @@ func (h *Handler) ShareGroupDescribe(c *request.Call, req *kmsg.ShareGroupDescri
 	defer done()
 	guard := c.Guard(c.Ctx)
 	results := forAuthorized(&guard, ids, itself, func(ids []string) []coordinator.Result[*sharegroup.Description] {
-		if err := h.coordinator.CheckShareGroups(); err != nil {
-			return slices.Repeat([]coordinator.Result[*sharegroup.Description]{{Err: err}}, len(ids))
-		}
 		return h.coordinator.DescribeShare(caller, ids)
 	})
 

@@ -3,7 +3,6 @@ package groups_test
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -32,18 +31,21 @@ type shareClient struct {
 	events chan audit.Event
 }
 
-// runShares runs a test at a cluster version, with the topics t, of two partitions, and u. The leader
+func (s *shareClient) finalize() {
+	if err := s.Node.Finalize(s.t.Context(), nil); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// runShares runs a test with the topics t, of two partitions, and u. The leader
 // of each partition has the offsets 0 to 9, and no share groups.
-func runShares(t *testing.T, version metadata.Version, test func(*shareClient)) {
+func runShares(t *testing.T, test func(*shareClient)) {
 	node := fakenode.New()
 	node.Shares = map[fakenode.Key]share.LeaderProgress{}
 	for _, topic := range []*metadata.Topic{node.AddTopic("t", 2), node.AddTopic("u", 1)} {
 		for i := range topic.Partitions {
 			node.Shares[fakenode.Key{Topic: topic.ID, Index: int32(i)}] = share.LeaderProgress{HighWatermark: 10}
 		}
-	}
-	if err := node.FinalizeTo(t.Context(), version, nil); err != nil {
-		t.Fatal(err)
 	}
 
 	s := &shareClient{events: make(chan audit.Event, 100)}
@@ -172,38 +174,8 @@ func (s *shareClient) list(types ...string) (text string) {
 	return text
 }
 
-// advertised returns the level of share.version, and whether ApiVersions lists ShareGroupHeartbeat.
-func (s *shareClient) advertised() string {
-	req := &kmsg.ApiVersionsRequest{Version: 4, ClientSoftwareName: "test", ClientSoftwareVersion: "1"}
-	resp := kafkatest.Ask[*kmsg.ApiVersionsResponse](s.c, req)
-	level := int16(0)
-	for _, f := range resp.FinalizedFeatures {
-		if f.Name == "share.version" {
-			level = f.MaxVersionLevel
-		}
-	}
-	return fmt.Sprintf("share.version %d, heartbeat listed: %t", level, slices.ContainsFunc(resp.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
-		return k.ApiKey == int16(kmsg.ShareGroupHeartbeat)
-	}))
-}
-
-func TestShareGroupsNeedClusterVersion4(t *testing.T) {
-	runShares(t, metadata.Version3, func(s *shareClient) {
-		s.want(s.advertised(), "share.version 0, heartbeat listed: false")
-		for _, got := range []string{s.heartbeat(0, "t"), s.describe("s"), s.offsets(), s.alter(0, 1, "t"), s.deleteOffsets("t")} {
-			s.want(got, "UNSUPPORTED_VERSION")
-		}
-
-		if err := s.Node.FinalizeTo(s.t.Context(), metadata.Version4, nil); err != nil {
-			s.t.Fatal(err)
-		}
-		s.want(s.advertised(), "share.version 2, heartbeat listed: true")
-		s.want(s.heartbeat(0, "t"), "member m, epoch 2, heartbeat every 5000 ms, assigned t[0 1]")
-	})
-}
-
 func TestShareGroupFromJoinToDeletion(t *testing.T) {
-	runShares(t, metadata.Version4, func(s *shareClient) {
+	runShares(t, func(s *shareClient) {
 		s.want(s.describe("s"), "GROUP_ID_NOT_FOUND")
 		s.want(s.describe(""), "INVALID_GROUP_ID")
 		s.want(s.heartbeat(0), "INVALID_REQUEST")
@@ -229,7 +201,7 @@ func TestShareGroupFromJoinToDeletion(t *testing.T) {
 
 func TestShareOffsetsAreAlteredAndDeleted(t *testing.T) {
 	const unknown = "UNKNOWN_TOPIC_OR_PARTITION"
-	runShares(t, metadata.Version4, func(s *shareClient) {
+	runShares(t, func(s *shareClient) {
 		s.want(s.deleteOffsets("t"), "GROUP_ID_NOT_FOUND")
 		s.want(s.alter(1, 4, "missing", "u", "t"), "NONE missing:"+unknown+" u:"+unknown+" t:NONE")
 		s.want(s.offsets(), "t/1: start 4, lag 6, locked 0, dead letters 0")
@@ -254,7 +226,7 @@ func TestShareOffsetsAreAlteredAndDeleted(t *testing.T) {
 }
 
 func TestShareOffsetsComeFromLeadersWithTheSameStateID(t *testing.T) {
-	runShares(t, metadata.Version4, func(s *shareClient) {
+	runShares(t, func(s *shareClient) {
 		s.alter(0, 2, "t", "u")
 		s.alter(1, 2, "t")
 		t, u := kafkatest.TopicID("t"), kafkatest.TopicID("u")
@@ -274,16 +246,17 @@ func TestShareOffsetsComeFromLeadersWithTheSameStateID(t *testing.T) {
 			"t/1: start 2, lag 8, locked 0, dead letters 0; "+
 			"u/0: start 2, lag -1, LEADER_NOT_AVAILABLE")
 
-		// The offsets of a deleted topic are hidden before the coordinator has removed them.
+		// The offsets of a deleted topic are hidden before the coordinator has removed them. Its
+		// successor is newer than the group, and so starts at 0.
 		s.execute(&metadata.DeleteTopic{Name: "t", ID: t})
 		s.execute(&metadata.CreateTopic{Name: "t", ID: metadata.ID{0xee}, Partitions: [][]int32{{fakenode.ID}}})
-		s.want(s.offsets(), "u/0: start 2, lag -1, LEADER_NOT_AVAILABLE")
-		s.want(s.offsets("t"), "t/0: start -1, lag -1; t/1: start -1, lag -1")
+		s.want(s.offsets(), "t/0: start 0, lag -1, LEADER_NOT_AVAILABLE; u/0: start 2, lag -1, LEADER_NOT_AVAILABLE")
+		s.want(s.offsets("t"), "t/0: start 0, lag -1, LEADER_NOT_AVAILABLE; t/1: start -1, lag -1")
 	})
 }
 
 func TestShareOffsetsShowTheBacklogOfPartitionsThatHaveNotJoined(t *testing.T) {
-	runShares(t, metadata.Version5, func(s *shareClient) {
+	runShares(t, func(s *shareClient) {
 		const none = ", locked 0, dead letters 0"
 		setEnd := func(topic [16]byte, index int32, end batch.Offset) {
 			s.Node.Mu.Lock()
@@ -313,7 +286,7 @@ func TestShareOffsetsShowTheBacklogOfPartitionsThatHaveNotJoined(t *testing.T) {
 
 // A few bytes must not make the node ask the leaders again.
 func TestRepeatedShareGroupIsRejected(t *testing.T) {
-	runShares(t, metadata.Version4, func(s *shareClient) {
+	runShares(t, func(s *shareClient) {
 		s.alter(0, 2, "t")
 		req := &kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: "s"}, {GroupID: "s"}}}
 		groups := kafkatest.Ask[*kmsg.DescribeShareGroupOffsetsResponse](s.c, req).Groups
@@ -322,7 +295,7 @@ func TestRepeatedShareGroupIsRejected(t *testing.T) {
 }
 
 func TestShareOffsetsNeedConfirmedMetadata(t *testing.T) {
-	runShares(t, metadata.Version4, func(s *shareClient) {
+	runShares(t, func(s *shareClient) {
 		s.Node.Mu.Lock()
 		s.Node.RefreshFunc = func() error { return errors.New("no majority") }
 		s.Node.Mu.Unlock()
@@ -333,7 +306,7 @@ func TestShareOffsetsNeedConfirmedMetadata(t *testing.T) {
 }
 
 func TestShareOffsetsOfAMirrorCannotBeAltered(t *testing.T) {
-	runShares(t, metadata.Version4, func(s *shareClient) {
+	runShares(t, func(s *shareClient) {
 		notes := metadata.MirrorNotes(adminapi.NewMirror{Source: adminapi.MirrorSource{Cluster: "old", Topic: [16]byte{1}}}, 1)
 		s.Node.Mu.Lock()
 		s.Node.PlaceTopic("copy", [][]int32{{fakenode.ID}}, notes)
@@ -346,7 +319,7 @@ func TestShareOffsetsOfAMirrorCannotBeAltered(t *testing.T) {
 
 func TestShareGroupsFollowKafkasACLRules(t *testing.T) {
 	const groupDenied, topicDenied = "GROUP_AUTHORIZATION_FAILED", "TOPIC_AUTHORIZATION_FAILED"
-	runShares(t, metadata.Version4, func(s *shareClient) {
+	runShares(t, func(s *shareClient) {
 		grant := func(op acl.Operation, r acl.Resource) {
 			rule := acl.ACL{Resource: r, Pattern: acl.Literal, Principal: acl.Everyone, Host: "*", Operation: op, Permission: acl.Allow}
 			s.execute(&metadata.CreateACLs{ACLs: []acl.ACL{rule}})

@@ -61,7 +61,8 @@ func (s *shareClient) export(topics ...kmsg.DescribeShareGroupOffsetsRequestGrou
 }
 
 func TestOnlyTheCopierSetsDeliveries(t *testing.T) {
-	runShares(t, metadata.Version6, func(s *shareClient) {
+	runShares(t, func(s *shareClient) {
+		s.finalize()
 		s.addMirror()
 		s.want(s.importDeliveries("app", "t", someDeliveries), "INVALID_REQUEST")
 		s.want(s.importDeliveries(adminapi.CopierClientID, "t", someDeliveries), "POLICY_VIOLATION")
@@ -77,7 +78,7 @@ func TestOnlyTheCopierSetsDeliveries(t *testing.T) {
 
 // A node of release 0.5.0 could be asked to join, or to apply the frame.
 func TestDeliveriesNeedClusterVersion6(t *testing.T) {
-	runShares(t, metadata.Version5, func(s *shareClient) {
+	runShares(t, func(s *shareClient) {
 		s.addMirror()
 		s.want(s.importDeliveries(adminapi.CopierClientID, "copy", someDeliveries), "NONE")
 		s.want(s.offsets(), "copy/0: start 3, lag 7, locked 0, dead letters 0")
@@ -86,7 +87,8 @@ func TestDeliveriesNeedClusterVersion6(t *testing.T) {
 }
 
 func TestDeliveriesOfAResponseAreLimited(t *testing.T) {
-	runShares(t, metadata.Version6, func(s *shareClient) {
+	runShares(t, func(s *shareClient) {
+		s.finalize()
 		const partitions = 257
 		largest := share.Position{ID: share.StateID{1}, Deliveries: share.Deliveries(strings.Repeat("x", share.DeliveriesBytesMax))}
 

@@ -81,12 +81,8 @@ func (h *Handler) DescribeShareGroupOffsets(c *request.Call, req *kmsg.DescribeS
 // sharePositions returns for each group the positions of the requested partitions in their order, or
 // all of them.
 func (h *Handler) sharePositions(caller coordinator.Caller, find *request.TopicResolver, groups []shareOffsetsQuery) []coordinator.Result[[]store.Committed] {
-	err := coordinator.ErrNotCoordinator
-	if !find.Unconfirmed {
-		err = find.View.Version().Require(metadata.Version4)
-	}
-	if err != nil {
-		return slices.Repeat([]coordinator.Result[[]store.Committed]{{Err: err}}, len(groups))
+	if find.Unconfirmed {
+		return slices.Repeat([]coordinator.Result[[]store.Committed]{{Err: coordinator.ErrNotCoordinator}}, len(groups))
 	}
 
 	// As in OffsetFetch, a repeated group fails. A few bytes would otherwise repeat all its offsets.

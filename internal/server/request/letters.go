@@ -19,8 +19,8 @@ import (
 // Each of the two settings has its own owner. With one for both, a user could name its own topic, and
 // get the records as soon as an admin turns on copies.
 //
-// A setting has no owner if its client needed no ACLs. Release 0.4.0 notes no owner either. A mirror's
-// copier never becomes an owner: it carries the source's notes over.
+// A setting has no owner if its client needed no ACLs, or if it was stored below cluster version 5.
+// A mirror's copier never becomes an owner: it carries the source's notes over.
 
 // LetterSettings are the group settings that can have an owner.
 var LetterSettings = [...]string{settings.DeadLetterTopicSetting, settings.DeadLetterCopySetting}

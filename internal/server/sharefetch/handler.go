@@ -146,8 +146,6 @@ func (h *Handler) beginAcknowledge(c *request.Call, req *kmsg.ShareAcknowledgeRe
 // identify returns the key of a request's session.
 func (h *Handler) identify(c *request.Call, group, member *string) (sessionKey, failure) {
 	switch {
-	case h.Node.Topics().Version() < metadata.Version4:
-		return sessionKey{}, failure{errcode.UnsupportedVersion, "share groups need cluster version 4"}
 	case group == nil:
 		return sessionKey{}, invalid("the group ID is null")
 	case member == nil || *member == "" || len(*member) > memberIDBytesMax:

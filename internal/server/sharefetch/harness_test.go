@@ -26,7 +26,7 @@ func elapse(d time.Duration) {
 	synctest.Wait()
 }
 
-// harness is a server at cluster version 4, whose topic t has three empty partitions.
+// harness is a server whose topic t has three empty partitions.
 type harness struct {
 	*servertest.Harness
 	t      *testing.T
@@ -40,9 +40,6 @@ func runWith(t *testing.T, config server.Config, f func(*testing.T, *harness)) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.New()
 		node.AddBroker(8, "r8")
-		if err := node.FinalizeTo(t.Context(), metadata.Version4, nil); err != nil {
-			t.Fatal(err)
-		}
 		node.AddTopic("t", 3)
 
 		h := &harness{t: t}

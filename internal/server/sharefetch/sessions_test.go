@@ -7,11 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/server/request"
-	"github.com/oncemq/oncemq/internal/testutil/fakenode"
-	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
-	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
 // member_test.go explains the texts of requests and responses.
@@ -68,14 +64,6 @@ func TestInvalidRequestsLeaveTheSessionAlone(t *testing.T) {
 			}
 		}
 		m.fetch(samePartitions, nothing)
-	})
-}
-
-func TestNothingIsServedBelowClusterVersion4(t *testing.T) {
-	servertest.Run(t, server.Config{}, fakenode.TwoPartitions(), func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
-		m := newMember(c, kafkatest.TopicID("t"), "a")
-		m.fetch("partition 0", "UNSUPPORTED_VERSION")
-		m.ack("partition 0: accept offset 0", "UNSUPPORTED_VERSION")
 	})
 }
 

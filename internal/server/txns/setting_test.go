@@ -55,7 +55,7 @@ func offered(c *kafkatest.Client) string {
 // The APIs stay after the setting is turned off, so that open transactions can end.
 func TestApiVersionsFollowTheSetting(t *testing.T) {
 	runDisabled(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		with := fmt.Sprint("epoch ", metadata.VersionMax+1,
+		with := fmt.Sprint("epoch ", metadata.VersionMin+1,
 			", AddPartitionsToTxn v0-3, AddOffsetsToTxn v0-4, EndTxn v0-5, TxnOffsetCommit v0-6",
 			", DescribeTransactions v0-0, ListTransactions v0-2, feature supported 2-2, feature finalized 2-2")
 		check := func(when, want string, level int16) {
@@ -67,7 +67,7 @@ func TestApiVersionsFollowTheSetting(t *testing.T) {
 				wantCodes(t, c, &kmsg.UpdateFeaturesRequest{Version: 2, FeatureUpdates: updates}, code)
 			}
 		}
-		check("never on", fmt.Sprint("epoch ", metadata.VersionMax), 0)
+		check("never on", fmt.Sprint("epoch ", metadata.VersionMin), 0)
 		h.Node.SetTransactions(true)
 		check("on", with, 2)
 		wantCodes(t, c, findRequest(), errcode.None)

@@ -17,6 +17,6 @@
 //  1. A checksum covers the whole snapshot, and AppendTo encodes nothing that Decode would reject,
 //     provided that the sections fit the Schema.
 //  2. Write is atomic: a crash leaves the previous file, if any, or the whole new one.
-//  3. A snapshot without sections has format 1, which release 0.1.0 reads. An unknown format or
+//  3. A snapshot without sections has format 1. An unknown format or
 //     section is a *seglog.NewerFormatError, and never counts as corruption.
 package snapshot

@@ -12,7 +12,7 @@ import (
 
 // A snapshot of format 2 has tagged sections between its offsets and its body: a u16 count of at
 // least 1, and for each section a u16 tag, a u32 length and the data. Tags ascend, and no section
-// is empty. A snapshot without sections has format 1, which release 0.1.0 reads.
+// is empty. A snapshot without sections has format 1.
 const sectionHeaderBytes = 6
 
 // Tag identifies a section. It is at least 1.

@@ -308,7 +308,7 @@ func (f *File) Close() error {
 	}
 
 	if f.err == nil && f.table.newerRecords && !f.table.wal.inUse() {
-		f.rewrite() // so that earlier releases can read the file
+		f.rewrite() // drops the obsolete records
 		writeSyncMark(f.fs, f.dir, f.durable)
 	}
 

@@ -177,8 +177,7 @@ func recoveryPointRecord(g raftid.Group, point seglog.RecoveryPoint) stateRecord
 }
 
 // RecordManifest durably records the generation of a replica's manifest, which must be durable. It
-// ignores a generation that is not above the recorded one, and a replica that is not live. Release
-// 0.1.0 cannot read the record.
+// ignores a generation that is not above the recorded one, and a replica that is not live.
 func (f *File) RecordManifest(g raftid.Group, replica raftid.Replica, generation uint64) error {
 	return f.appendAndSync(stateRecord{recordType: recordManifest, group: g, replica: replica, generation: generation})
 }

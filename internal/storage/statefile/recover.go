@@ -189,7 +189,7 @@ func (f *File) PersistSyncMark() {
 }
 
 // readSyncMark returns the sequence up to which records were synced. An invalid mark shows nothing.
-// exists is false if there is no file, which release 0.1.0 does not write.
+// exists is false if there is no file, as in the oldest directories.
 func readSyncMark(fsys vfs.FS, dir string) (sequence uint64, exists bool) {
 	file, err := fsys.Open(filepath.Join(dir, syncMarkName))
 	if err != nil {

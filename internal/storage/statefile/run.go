@@ -23,8 +23,7 @@ func (f *File) Advance() error {
 // A start that reaches no peer raises the sequence too, so a directory that was restored from an
 // older copy would catch up with what a peer remembers. Claim therefore returns the same sequence
 // until Confirm, across restarts. It writes nothing itself: a boot record with the claim precedes
-// the next record. Release 0.2.0 ends the claim with the boot record that it writes at each
-// successful start.
+// the next record.
 func (f *File) Claim() Position {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -36,7 +36,7 @@ type stateTable struct {
 	// stopped is set if the last record is that of a clean stop.
 	stopped bool
 	claim   Position // see File.Claim; 0 if there is none
-	// newerRecords is set if the file has a WAL or doubt record, which earlier releases cannot read.
+	// newerRecords is set if the file has a WAL or doubt record, which a clean stop drops.
 	newerRecords bool
 }
 

@@ -38,7 +38,7 @@ func appendEndMark(b []byte, salt Salt, last Sequence) []byte {
 }
 
 // readEndMark returns a frame that was durable, or 0 if there is no valid mark with the salt.
-// Release 0.2.0 writes none.
+// The oldest WALs have none.
 func readEndMark(fsys vfs.FS, dataDir string, salt Salt) Sequence {
 	file, err := fsys.Open(endMarkPath(dataDir))
 	if err != nil {

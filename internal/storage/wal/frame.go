@@ -30,8 +30,7 @@ import (
 //	40+n   data
 //
 // A frame that overlaps earlier ones starts with an overlap record, which has overlapGroup, no
-// data, and the count of those frames as its index. Release 0.2.0 skips it like any record of an
-// unknown Raft group.
+// data, and the count of those frames as its index.
 const (
 	frameMagic        = "OMW1"
 	frameHeaderBytes  = 36

@@ -21,8 +21,6 @@ type coordinatorNode struct {
 
 func (coordinatorNode) OffsetsHeadroom() int64 { return 1 << 40 }
 
-func (coordinatorNode) OffsetsBatchLimit() int { return store.RecordBytesMax }
-
 func (coordinatorNode) OffsetExpiryCutoff(context.Context) (now, cutoff time.Time, err error) {
 	return time.Now(), time.Now().Add(-time.Hour), nil
 }

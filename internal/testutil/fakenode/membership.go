@@ -2,7 +2,6 @@ package fakenode
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -23,13 +22,9 @@ func (n *Node) Finalize(ctx context.Context, without []int32) error {
 	return n.FinalizeTo(ctx, metadata.VersionMax, without)
 }
 
-// FinalizeTo implements request.Node. All brokers become founders.
+// FinalizeTo implements request.Node.
 func (n *Node) FinalizeTo(_ context.Context, version metadata.Version, _ []int32) error {
-	c := &metadata.Finalize{Version: version}
-	for _, b := range n.Brokers() {
-		c.Founders = append(c.Founders, metadata.Founder{Node: b.ID, Disk: metadata.ID{byte(b.ID)}, Address: fmt.Sprintf("%s:9192", b.Host)})
-	}
-	return n.change(c)
+	return n.change(&metadata.Finalize{Version: version})
 }
 
 // ChangeNodeState implements request.Node.

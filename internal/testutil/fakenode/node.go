@@ -74,6 +74,8 @@ type Node struct {
 func New() *Node {
 	n := &Node{state: metadata.New(), Partitions: make(map[Key]*Partition), nextID: 1 << 32}
 	n.Apply(&metadata.CreateCluster{ID: metadata.ID{1}, FirstProducerIDBlock: 1})
+	founder := metadata.Founder{Node: ID, Disk: metadata.ID{ID}, Address: "broker.example:9192"}
+	n.Apply(&metadata.Finalize{Version: metadata.VersionMin, Founders: []metadata.Founder{founder}})
 	n.Apply(&metadata.RegisterNode{Node: ID, Nonce: metadata.ID{1}, Host: "broker.example", Port: 9092})
 	return n
 }
@@ -147,6 +149,7 @@ func (n *Node) Disk() request.Disk { return request.Disk{Dir: "/data", Usable: 5
 func (n *Node) AddBroker(id int32, rack string) {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
+	n.Apply(&metadata.JoinNode{Node: id, Disk: metadata.ID{byte(id)}, Address: fmt.Sprintf("broker%d.example:9192", id)})
 	n.Apply(&metadata.RegisterNode{Node: id, Nonce: metadata.ID{byte(id)}, Host: fmt.Sprintf("broker%d.example", id), Port: 9000 + id, Rack: rack})
 }
 
@@ -226,7 +229,7 @@ func (n *Node) Partition(topic [16]byte, index int32) (request.Partition, bool) 
 func (n *Node) ProducerIDFor(_ context.Context, p security.Principal) (batch.ProducerID, error) {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
-	if view := n.state.View(); p != security.Anonymous && view.Version() >= metadata.Version2 {
+	if view := n.state.View(); p != security.Anonymous {
 		n.Apply(&metadata.AllocateBlocks{Owners: []metadata.ID{metadata.OwnerID(p)}})
 		return batch.ProducerID(view.NextProducerIDBlock()) << 32, n.ProducerIDErr
 	}

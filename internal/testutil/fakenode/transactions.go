@@ -11,13 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/security"
 )
 
-// SetTransactions sets transactions.enable. It finalizes the cluster version first, if necessary.
+// SetTransactions sets transactions.enable.
 func (n *Node) SetTransactions(enabled bool) {
-	if n.Topics().Version() < metadata.Version3 {
-		if err := n.Finalize(context.Background(), nil); err != nil {
-			panic(err)
-		}
-	}
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
 	n.Apply(&metadata.AlterNodes{Node: metadata.AllNodes, Change: metadata.Change{Set: metadata.Settings{"transactions.enable": strconv.FormatBool(enabled)}}})

@@ -86,6 +86,15 @@ func (c *Cluster) ShrinkTo(count int) {
 // Founders returns the peer addresses of all founders, for Config.Founders or Config.Join.
 func (c *Cluster) Founders() []string { return slices.Clone(c.founders) }
 
+// SetFounders replaces the peer addresses of a stopped cluster. With none, the only node runs without
+// a peer listener.
+func (c *Cluster) SetFounders(addresses []string) {
+	c.founders = addresses
+	if len(addresses) == 0 {
+		c.founders = []string{""}
+	}
+}
+
 // Address returns a founder's peer address.
 func (c *Cluster) Address(id int32) string { return c.founders[id-1] }
 

@@ -83,9 +83,11 @@ func (c *Cluster) Start(id int32) error {
 	address := c.Address(id)
 	c.Net.Reconnect(address)
 	cfg := Config
-	cfg.Founders = c.founders
-	cfg.PeerAddress = address
-	cfg.PeerListener = c.Net.Listen(address)
+	if address != "" {
+		cfg.Founders = c.founders
+		cfg.PeerAddress = address
+		cfg.PeerListener = c.Net.Listen(address)
+	}
 	cfg.Host = fmt.Sprintf("kafka%d", id)
 	cfg.Port = 9092
 	if c.Configure != nil {

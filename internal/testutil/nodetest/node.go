@@ -117,8 +117,11 @@ func testSettings() settings.Values {
 	return v
 }
 
-// AtVersion1 makes a new cluster start at cluster version 1.
-func AtVersion1(cfg *node.Config) { cfg.Version1 = true }
+// AtOldestVersion makes a new cluster start at metadata.VersionMin.
+func AtOldestVersion(cfg *node.Config) { cfg.OldestVersion = true }
+
+// HoldRebuilds keeps faulty replicas from being rebuilt.
+func HoldRebuilds(cfg *node.Config) { cfg.HoldRebuilds = true }
 
 // SmallSegments makes a short test produce several segments and snapshots.
 func SmallSegments() node.Config {

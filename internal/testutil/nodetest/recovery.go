@@ -42,8 +42,7 @@ func (c *Cluster) MustRecoverMetadata(id int32, lost ...int32) {
 	}
 }
 
-// ForceMetadata makes a stopped node the only metadata voter without asking the other survivors, as
-// release 0.2.0 does.
+// ForceMetadata makes a stopped node the only metadata voter without asking the other survivors.
 func (c *Cluster) ForceMetadata(id int32, lost ...int32) {
 	c.T.Helper()
 	dir := ReplayedDir(c.T, c.Disk(id), c.Boot(id))

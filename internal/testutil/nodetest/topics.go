@@ -156,7 +156,7 @@ func AlterTopic(t *testing.T, n *Node, topic *metadata.Topic, assignments ...str
 	change := metadata.Change{Set: metadata.Settings{}}
 	for _, a := range assignments {
 		name, value, _ := strings.Cut(a, "=")
-		settings.Store(change.Set, name, value)
+		change.Set[name] = value
 	}
 	if err := n.AlterTopic(t.Context(), topic, change); err != nil {
 		t.Fatal(err)

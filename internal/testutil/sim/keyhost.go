@@ -226,8 +226,5 @@ func (h *host) DigestKind() keyrules.DigestKind {
 	return keyrules.DigestOfKeys
 }
 
-// LearnsKeys implements keydedup.Host. The simulated topic is no mirror.
-func (h *host) LearnsKeys() bool { return false }
-
 // CountKeys implements keydedup.Host.
 func (h *host) CountKeys(keydedup.Counts) {}

@@ -122,6 +122,9 @@ func (w *world) evacuate() {
 		cluster.Nodes[int32(n.id)] = moveplan.Node{Up: n.process != nil}
 	}
 	if moves := moveplan.Evacuate(cluster); len(moves) > 0 {
+		for i := range moves {
+			moves[i].Reason = metadata.ByOperator // the simulated cluster version records no other
+		}
 		w.command(&metadata.Reassign{Moves: moves}, nil)
 	}
 }

@@ -168,20 +168,13 @@ func (c *Coordinator) Stats() Stats {
 }
 
 func (c *Coordinator) settings() txnrules.Settings {
-	view := c.config.Node.Topics()
-	settings := txnrules.Settings{
-		Enabled:    view.TransactionsEnabled(),
+	share := c.config.Memory.TransactionState(c.runtime.Partitions(), txnrules.StateBytesMax)
+	return txnrules.Settings{
+		Enabled:    c.config.Node.Topics().TransactionsEnabled(),
 		TimeoutMax: c.config.TimeoutMax,
 		DiskFull:   c.config.Node.DiskFull(),
-		Evict:      view.Version() >= metadata.Version4,
+		BytesMax:   max(share, txnrules.StateBytesMin),
 	}
-
-	// Without evictions, a lower limit would stop the producers that an earlier release has admitted.
-	if settings.Evict {
-		share := c.config.Memory.TransactionState(c.runtime.Partitions(), txnrules.StateBytesMax)
-		settings.BytesMax = max(share, txnrules.StateBytesMin)
-	}
-	return settings
 }
 
 func (c *Coordinator) random() uint64 {

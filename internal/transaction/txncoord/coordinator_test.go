@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/coordination"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/security"
@@ -292,20 +291,19 @@ func TestExpiryNeedsTheOtherNodes(t *testing.T) {
 	})
 }
 
-func TestMemoryLimitAndEvictionsNeedVersion4(t *testing.T) {
+func TestMemoryLimitEvictsOldIDs(t *testing.T) {
 	within(t, func(t *testing.T, c *cluster) {
-		for i := range 20 { // the limit has room for 16
+		for i := range 17 { // the last one reaches the limit
 			must(c.a.init(fmt.Sprintf("%32000d", i)))
 		}
 
-		c.apply(&metadata.Finalize{Version: metadata.Version4, Founders: []metadata.Founder{{Node: 1, Disk: metadata.ID{1}}}})
 		wantErr(t, "while all IDs are new", errOf(c.a.init(testID)), txn.ErrFull)
 		pass(time.Minute)
 		must(c.a.init(testID))
 
 		synctest.Wait()
-		if got := c.a.txns.Stats(); got.IDs != 17 || got.Evictions != 4 || got.Rejections != 1 || got.Usage < 0.9 || got.Usage > 1 {
-			t.Errorf("Stats() = %+v, want a full partition after 4 evictions and 1 rejection", got)
+		if got := c.a.txns.Stats(); got.IDs != 17 || got.Evictions != 1 || got.Rejections != 1 || got.Usage < 0.9 || got.Usage > 1 {
+			t.Errorf("Stats() = %+v, want a full partition after 1 eviction and 1 rejection", got)
 		}
 		if c.logs.Count("shared limit reached") != 2 {
 			t.Errorf("want a warning for each; log:\n%s", c.logs.String())

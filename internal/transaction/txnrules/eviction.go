@@ -76,9 +76,6 @@ func (m *Machine) makeRoom(now Time, limit int64, claimant security.Principal, k
 // them the age decides.
 func (m *Machine) victim(now Time, claimant security.Principal, keep *entry) *entry {
 	settings := m.env.Settings()
-	if !settings.Evict {
-		return nil
-	}
 	size := func(owner security.Principal) int64 {
 		return max(m.held.Held(owner), settings.NewIDBytesMax()/sharedlimit.SmallDivisor)
 	}

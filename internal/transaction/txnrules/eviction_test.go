@@ -14,7 +14,6 @@ import (
 // fill lowers the limit so that each new ID has to displace one, and lets the finished IDs become old
 // enough for that.
 func (f *fixture) fill() {
-	f.settings.Evict = true
 	f.settings.BytesMax = 2 * (f.m.stateBytes() - 1)
 	f.pass(keepAfterInit)
 }
@@ -190,7 +189,6 @@ func TestSmallHolderExceedsAFullCoordinator(t *testing.T) {
 		last = f.as(fmt.Sprint(i)).start()
 		f.add(last, pa).ok()
 	}
-	f.settings.Evict = true
 	f.settings.BytesMax = f.m.stateBytes()
 	f.add(last, pb).fails(txn.ErrFull)
 	f.as("more").init(txn.NoPair).fails(txn.ErrFull)

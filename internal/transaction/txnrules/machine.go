@@ -42,8 +42,6 @@ type Settings struct {
 	DiskFull bool
 	// BytesMax limits the state: above it, no transaction begins or grows. 0 means StateBytesMax.
 	BytesMax int64
-	// Evict permits evictions, for which every node must be able to read the eviction mark.
-	Evict bool
 }
 
 func (s Settings) bytesMax() int64 { return cmp.Or(s.BytesMax, StateBytesMax) }

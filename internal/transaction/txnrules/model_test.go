@@ -42,6 +42,7 @@ type model struct {
 	writers   map[txn.Number][]*attempt
 	receivers map[txn.Pair]*client
 	commits   int
+	crowded   bool           // IDs are evicted, and do not expire
 	seen      map[string]int // how often each notable event happened
 }
 
@@ -114,7 +115,7 @@ func runModel(t *testing.T, seed uint64, seen map[string]int) []Record {
 
 	// Some runs have evictions in place of expiry, which lets zombies return.
 	if seed%4 == 3 {
-		x.settings.Evict = true
+		x.crowded = true
 		x.settings.BytesMax = 8 * (entryBytes + fixedBytes)
 	}
 
@@ -153,9 +154,9 @@ func (x *model) step() {
 		x.crash()
 	case n < 988:
 		x.backup()
-	case n < 990 && !x.settings.Evict:
+	case n < 990 && !x.crowded:
 		x.seen["expiry"] += x.m.Expire(x.now, 3*time.Second, x.wall()-3000)
-	case n < 992 && x.settings.Evict:
+	case n < 992 && x.crowded:
 		x.crowd()
 	case n < 993:
 		x.skew = Timestamp(x.rng.IntN(3)-1) << 30
@@ -174,7 +175,7 @@ func (x *model) crowd() {
 
 // init handles an Init, and checks that an evicted ID does not return with its old pair.
 func (x *model) init(req txn.Init, fresh batch.ProducerID, respond func(Reply)) {
-	evicted := x.settings.Evict && x.m.entries[req.TransactionalID] == nil
+	evicted := x.crowded && x.m.entries[req.TransactionalID] == nil
 	x.m.Init(x.now, req, alice, fresh, respond)
 	if evicted && req.Pair != txn.NoPair && x.m.entries[req.TransactionalID] != nil {
 		x.t.Fatalf("%+v has revived an evicted ID", req)

@@ -1,7 +1,6 @@
 // @ts-check
 // The fields that choose a topic's idempotency keys, and the warnings about a choice.
 
-import { clusterVersion } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { keyDefaults, missingProtections, recommendedKeys } from "../lib/key_configs.js";
@@ -22,7 +21,6 @@ const effects = {
   "dedup.missing=reject": "A record without a key is rejected.",
   "dedup.missing=store": "A record without a key is stored unchecked.",
 };
-const recommendedClusterVersion = 3;
 /** The partition count above which topic scope causes a warning. */
 const manyPartitions = 32;
 
@@ -58,13 +56,8 @@ export function lacksRecommended(topic) {
  */
 export function chosenKeys(values, topic) {
   if (values.recommended) return recommendedKeys(topic);
-  if (!values.by || lacksClusterVersion()) return { "dedup.by": values.by || undefined };
+  if (!values.by) return { "dedup.by": undefined };
   return { ...recommendedKeys(topic), "dedup.by": values.by, "dedup.scope": "partition" };
-}
-
-/** Whether the cluster would reject the recommended settings. */
-function lacksClusterVersion() {
-  return clusterVersion !== null && clusterVersion < recommendedClusterVersion;
 }
 
 /**
@@ -91,7 +84,7 @@ export function keyFields(values, configs, { optional } = {}) {
       "Idempotency keys for the whole topic (recommended)",
     ),
     checked
-      ? recommendedSettings(configs, " Until then, clear the checkbox and choose keys by header.")
+      ? recommendedSettings(configs)
       : field(
           "Idempotency keys per partition",
           select("by", modes, { value: values.by ?? "" }),
@@ -125,9 +118,8 @@ function modeHint(by, configs) {
  * Lists the recommended settings.
  *
  * @param {Configs} configs those that the topic will have
- * @param {string} [alternative] what to do while the cluster version is too low
  */
-export function recommendedSettings(configs, alternative) {
+export function recommendedSettings(configs) {
   const items = ["dedup.by", ...Object.keys(keyDefaults)].map((setting) =>
     h(
       "li",
@@ -142,19 +134,7 @@ export function recommendedSettings(configs, alternative) {
       ),
     ),
   );
-  return h(
-    "div.recommended",
-    {},
-    h("ul", {}, items),
-    lacksClusterVersion() &&
-      notice(
-        "warning",
-        `These settings need cluster version ${recommendedClusterVersion}, and this cluster has version ${clusterVersion}. Upgrade all nodes, then run `,
-        h("code", {}, "oncemq cluster finalize"),
-        ".",
-        alternative,
-      ),
-  );
+  return h("div.recommended", {}, h("ul", {}, items));
 }
 
 /**

@@ -21,9 +21,6 @@ export const clusterRight = "DESCRIBE on the cluster";
 
 export const rates = new History();
 
-/** @type {number | null} That of the last response. A user may lack the right to read it. */
-export let clusterVersion = null;
-
 /** Whether a new topic may get the defaults from before cluster version 6, by the last session. */
 export let earlierDefaults = true;
 
@@ -39,7 +36,6 @@ export function useShared(watched, range) {
   const url = apiURL(["cluster"], range);
   const loadCluster = async (/** @type {AbortSignal} */ signal) => {
     const cluster = await get(url, signal);
-    clusterVersion = cluster.cluster_version;
     unhealthyResponses = health(cluster).tone === "good" ? 0 : unhealthyResponses + 1;
     return cluster;
   };

@@ -80,13 +80,10 @@ function byCause({ nodes }) {
 /** @param {import("../lib/schemas.js").Counters[]} nodes */
 function conflicts(nodes) {
   const rejected = sum(nodes, (n) => n.conflicts?.rejected_batches ?? 0) ?? 0;
-  const older = nodes.filter((n) => !n.conflicts).map((n) => n.node);
   const text = [
     "Not a duplicate: a known key came with another payload, which was not stored.",
     rejected > 0 &&
       ` Conflicts also caused ${plural(rejected, "rejected batch", "rejected batches")}.`,
-    older.length > 0 &&
-      ` ${nodeList(older)} ${older.length === 1 ? "counts" : "count"} conflicts as known keys until upgraded.`,
   ];
   return h(
     "li.red",

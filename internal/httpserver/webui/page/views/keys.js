@@ -31,12 +31,6 @@ const replicatedCounters = [
   { title: "Unchecked", hint: "stored without a key", of: (p) => p.dedup?.totals?.unchecked },
 ];
 
-/** @type {Counter[]} Those that exist below cluster version 3. */
-const leaderCounters = [
-  { title: "Dropped", hint: "duplicates and conflicts", of: (p) => p.dedup?.duplicates },
-  { title: "Conflicts", hint: "known key, other payload", of: (p) => p.dedup?.conflicts },
-];
-
 /** @type {Counter} The replicated counters leave out rejected records. */
 const conflictsSeen = {
   title: "Conflicts seen",
@@ -89,10 +83,9 @@ function keys(topic) {
 
   const windows = partitions.flatMap((p) => p.dedup?.effective_window_ms ?? []);
   const paged = topic.total > pageSize;
-  const replicated = partitions.every((p) => !p.dedup || p.dedup.totals);
-  const counters = replicated
-    ? replicatedCounters.concat(configs?.["dedup.conflict"] === "reject" ? conflictsSeen : [])
-    : leaderCounters;
+  const counters = replicatedCounters.concat(
+    configs?.["dedup.conflict"] === "reject" ? conflictsSeen : [],
+  );
   return [
     h(
       "header",
@@ -113,9 +106,7 @@ function keys(topic) {
         h(
           "p.muted",
           {},
-          replicated
-            ? "The counts are of acknowledged records, and survive failovers and restarts."
-            : "Each leader's node has counted since it started. From cluster version 3 on, counts survive failovers.",
+          "The counts are of acknowledged records, and survive failovers and restarts.",
           paged && " The sums cover only the partitions on this page.",
         ),
       ),
