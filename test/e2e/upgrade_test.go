@@ -91,6 +91,8 @@ func TestRollbackAndUpgradeUnderLoad(t *testing.T) {
 
 	restartWith(t, c, 0, released)
 	wantExit(t, c.Node(0), exitNewerFormat, "newer format")
+	restartWith(t, c, 0, current)
+	awaitFullISR(t, c, topic)
 }
 
 func wantClusterVersion(t *testing.T, c *brokerproc.Cluster, want metadata.Version) {
