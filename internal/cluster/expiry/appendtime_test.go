@@ -71,7 +71,7 @@ func TestMirroredRecordAgesFromItsCopy(t *testing.T) {
 
 // A restore pauses retention, so the test asks what would expire later.
 func TestRestoreKeepsAppendTimes(t *testing.T) {
-	runRestorable(t, nil, func(t *testing.T, s standby) {
+	runWithTopic(t, 1, nil, func(t *testing.T, s standby) {
 		s.putBackdated("payment", []byte("unread"))
 		s.wantAfter(10*time.Second, 0)
 		appended := time.Now().Add(-10 * time.Second)
@@ -89,7 +89,7 @@ func TestRestoreKeepsAppendTimes(t *testing.T) {
 }
 
 func TestBackdatedTombstoneStaysForItsRetention(t *testing.T) {
-	runRestorable(t, compacted("delete.retention.ms"), func(_ *testing.T, s standby) {
+	runWithTopic(t, 1, compacted("delete.retention.ms"), func(_ *testing.T, s standby) {
 		s.putBackdated("deleted", []byte("value"))
 		s.putBackdated("deleted", nil)
 		s.putBackdated("kept", []byte("value"))

@@ -29,6 +29,12 @@ type standby struct {
 }
 
 func runStandby(t *testing.T, nodes int, configs map[string]string, test func(*testing.T, standby)) {
+	stored := metadata.MirrorNotes(adminapi.NewMirror{}, 1)
+	maps.Copy(stored, configs)
+	runWithTopic(t, nodes, stored, test)
+}
+
+func runWithTopic(t *testing.T, nodes int, configs map[string]string, test func(*testing.T, standby)) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, nodes, func(cfg *node.Config) {
 			cfg.Settings.RetentionInterval = time.Second
@@ -36,9 +42,7 @@ func runStandby(t *testing.T, nodes int, configs map[string]string, test func(*t
 		})
 		defer c.StopAll()
 
-		stored := metadata.MirrorNotes(adminapi.NewMirror{}, 1)
-		maps.Copy(stored, configs)
-		test(t, standby{c, c.CreateOn("m", stored, c.IDs()...)})
+		test(t, standby{c, c.CreateOn("t", configs, c.IDs()...)})
 	})
 }
 
@@ -69,7 +73,7 @@ func TestPromotionPausesRetention(t *testing.T) {
 		pause         time.Duration
 	}{
 		"forced":                   {new(true), time.Second, period},
-		"by release 0.4.0":         {nil, time.Second, period},
+		"without a recorded kind":  {nil, time.Second, period},
 		"planned, and long sealed": {new(false), outage, period},
 		"planned":                  {new(false), 30 * time.Second, 30 * time.Second},
 	} {

@@ -31,18 +31,6 @@ func (s nodeSource) ReadLog(ctx context.Context, _ int32, a adminapi.ReadLogArgu
 	return s.node.ReadLog(ctx, a)
 }
 
-// runRestorable runs a test on a single node with an ordinary topic.
-func runRestorable(t *testing.T, configs map[string]string, test func(*testing.T, standby)) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 1, func(cfg *node.Config) {
-			cfg.Settings.RetentionInterval = time.Second
-			cfg.Settings.CleanerBackoff = time.Second
-		})
-		defer c.StopAll()
-		test(t, standby{c, c.CreateOn("t", configs, 1)})
-	})
-}
-
 // restore replaces the node with its backup. An outage passes before the restore, and another before
 // the first start.
 func (s standby) restore() {
@@ -79,7 +67,7 @@ func TestRestorePausesRetention(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runRestorable(t, map[string]string{"retention.ms": periodMillis}, func(_ *testing.T, s standby) {
+			runWithTopic(t, 1, map[string]string{"retention.ms": periodMillis}, func(_ *testing.T, s standby) {
 				s.put(0, []byte("unread"))
 				s.restore()
 				s.wantAfter(period/2, 0)
@@ -93,7 +81,7 @@ func TestRestorePausesRetention(t *testing.T) {
 }
 
 func TestSecondRestorePausesRetentionAgain(t *testing.T) {
-	runRestorable(t, map[string]string{"retention.ms": periodMillis}, func(_ *testing.T, s standby) {
+	runWithTopic(t, 1, map[string]string{"retention.ms": periodMillis}, func(_ *testing.T, s standby) {
 		s.put(0, []byte("unread"))
 		s.restore()
 		s.restore()
@@ -105,7 +93,7 @@ func TestSecondRestorePausesRetentionAgain(t *testing.T) {
 func TestLowerLimitsApplyAfterARestore(t *testing.T) {
 	for _, limit := range []string{"retention.bytes=0", "retention.ms=1000"} {
 		t.Run(limit, func(t *testing.T) {
-			runRestorable(t, map[string]string{"retention.ms": periodMillis}, func(t *testing.T, s standby) {
+			runWithTopic(t, 1, map[string]string{"retention.ms": periodMillis}, func(t *testing.T, s standby) {
 				s.put(0, []byte("unread"))
 				s.restore()
 				nodetest.AlterTopic(t, s.Node(1), s.topic, limit)
@@ -116,7 +104,7 @@ func TestLowerLimitsApplyAfterARestore(t *testing.T) {
 }
 
 func TestTombstoneOutlastsARestore(t *testing.T) {
-	runRestorable(t, compacted("delete.retention.ms"), func(_ *testing.T, s standby) {
+	runWithTopic(t, 1, compacted("delete.retention.ms"), func(_ *testing.T, s standby) {
 		s.put(0, []byte("deleted"))
 		s.put(0, nil)
 		s.put(1, []byte("kept"))
@@ -129,7 +117,7 @@ func TestTombstoneOutlastsARestore(t *testing.T) {
 }
 
 func TestReplacedValueOutlastsARestore(t *testing.T) {
-	runRestorable(t, compacted("min.compaction.lag.ms"), func(_ *testing.T, s standby) {
+	runWithTopic(t, 1, compacted("min.compaction.lag.ms"), func(_ *testing.T, s standby) {
 		s.put(0, []byte("replaced"))
 		s.put(0, []byte("kept"))
 

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 var seeds = flag.Int("seeds", testsize.Pick(10, 40), "number of random histories")
@@ -103,13 +104,6 @@ func (r *replica) interruptedPass(rng *rand.Rand, goal, latest Goal) {
 	r.checkNoLeftovers()
 }
 
-// hook is an injector that calls a function.
-type hook func(errfs.Op) error
-
-func (h hook) Inject(op errfs.Op) error { return h(op) }
-
-func (hook) String() string { return "hook" }
-
 // halfCleaned returns a replica with several files, and a goal that replaces some and adds others.
 func halfCleaned(t *testing.T, rng *rand.Rand) (*replica, Goal, Options) {
 	h, o := newHistory(t, memfs.New(), "/log"), Options{MapBytes: 200 << rng.IntN(4), FileBytes: 300}
@@ -126,7 +120,7 @@ func TestPowerCutAtEveryOperation(t *testing.T) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 1))
 		r, g, o := halfCleaned(t, rng)
 		cuts := -1
-		r = openReplica(r.history, r.disk, errfs.Wrap(r.disk, hook(func(op errfs.Op) error {
+		r = openReplica(r.history, r.disk, errfs.Wrap(r.disk, vfstest.Injector(func(op errfs.Op) error {
 			if cuts >= 0 && op.Kind != errfs.OpRead {
 				cuts++
 				after := r.afterPowerCut(rng)
@@ -153,7 +147,7 @@ func TestErrorAtEveryOperation(t *testing.T) {
 			for n, reached := 0, true; reached; n++ {
 				disk, left := before.disk.KillClone(), -1
 				var failed errfs.Op
-				r := openReplica(before.history, disk, errfs.Wrap(disk, hook(func(op errfs.Op) error {
+				r := openReplica(before.history, disk, errfs.Wrap(disk, vfstest.Injector(func(op errfs.Op) error {
 					if left--; left != -1 {
 						return nil
 					}

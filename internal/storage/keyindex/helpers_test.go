@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 const (
@@ -33,11 +34,6 @@ func isCorruption(err error) bool {
 	_, ok := errors.AsType[*seglog.CorruptionError](err)
 	return ok
 }
-
-type hook func(errfs.Op) error
-
-func (h hook) Inject(op errfs.Op) error { return h(op) }
-func (hook) String() string             { return "hook" }
 
 // key returns the fingerprint of key number n.
 func key(n int) (fp Fingerprint) {
@@ -81,7 +77,7 @@ func newFixture(t testing.TB, budget *Budget, o Options) *fixture {
 func openFixture(t testing.TB, disk *memfs.FS, budget *Budget, o Options) *fixture {
 	t.Helper()
 	f := &fixture{t: t, disk: disk}
-	wrapped := errfs.Wrap(disk, hook(func(op errfs.Op) error {
+	wrapped := errfs.Wrap(disk, vfstest.Injector(func(op errfs.Op) error {
 		if f.inject == nil {
 			return nil
 		}

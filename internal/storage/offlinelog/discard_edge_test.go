@@ -125,7 +125,7 @@ func TestDiscardOfWholeLogResumesAfterCrash(t *testing.T) {
 	var ends []end
 	rng := rand.New(rand.NewPCG(3, 3))
 	p := &closedGroup{groupScript: c}
-	cfg := p.on(t, errfs.Wrap(mem, hook(func(op errfs.Op) {
+	cfg := p.on(t, errfs.Wrap(mem, vfstest.Hook(func(op errfs.Op) {
 		if op.Kind != errfs.OpRead && op.Kind != errfs.OpList && op.Kind != errfs.OpSize {
 			ends = append(ends, end{mem.KillClone(), boot1, op}, end{mem.CrashClone(50, rng), boot2, op})
 		}

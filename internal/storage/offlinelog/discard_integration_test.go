@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // The machine or the process crashes before each operation of DiscardCorrupt. The group then opens,
@@ -42,7 +43,7 @@ func TestDiscardSurvivesEveryCrash(t *testing.T) {
 			}
 			check(mem.KillClone(), boot1, op)
 		}
-		cfg := p.on(t, errfs.Wrap(mem, hook(crashCheck)), boot1)
+		cfg := p.on(t, errfs.Wrap(mem, vfstest.Hook(crashCheck)), boot1)
 		must(t, discardAsPlanned(cfg))
 		p.checkDiscarded(t, cfg, loss, c.name)
 		check(mem.CrashClone(0, nil), boot2, errfs.Op{Path: "the end"})
@@ -60,7 +61,7 @@ func TestDiscardCanBeRetriedAfterEveryError(t *testing.T) {
 				mem := c.disk.KillClone()
 				injector := errfs.OnIndex(n, failure)
 				armed := false
-				cfg := p.on(t, errfs.Wrap(mem, injectEachIf(func(op errfs.Op) error {
+				cfg := p.on(t, errfs.Wrap(mem, vfstest.Injector(func(op errfs.Op) error {
 					if armed {
 						return injector.Inject(op)
 					}

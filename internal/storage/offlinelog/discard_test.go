@@ -53,7 +53,7 @@ func (p *closedGroup) on(t testing.TB, fsys vfs.FS, boot [16]byte) raftlog.Confi
 // inspect runs Inspect on a disk that fails the test on any write.
 func (p *closedGroup) inspect(t testing.TB, disk *memfs.FS, boot [16]byte) Inspection {
 	t.Helper()
-	fsys := errfs.Wrap(disk, readOnly(t))
+	fsys := errfs.Wrap(disk, vfstest.ReadOnly(t))
 	state, report, err := statefile.Read(fsys, stateDir, boot)
 	must(t, err)
 	cfg := p.cfg
@@ -400,7 +400,7 @@ func TestReadGroupReturnsReplayableState(t *testing.T) {
 		{"corrupt end", p.change(t, filepath.Base(p.path(p.firsts[2], ".log")), func(b []byte) []byte { b[len(b)-1] ^= 1; return b }), p.last() - 1},
 		{"corrupt snapshot", p.change(t, filepath.Base(p.path(p.firsts[2], snapshot.Suffix)), func(b []byte) []byte { return b[:9] }), p.last()},
 	} {
-		fsys := errfs.Wrap(test.disk, readOnly(t))
+		fsys := errfs.Wrap(test.disk, vfstest.ReadOnly(t))
 		state, report, err := statefile.Read(fsys, stateDir, boot1)
 		must(t, err)
 		cfg := p.cfg

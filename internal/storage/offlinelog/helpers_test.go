@@ -1,9 +1,6 @@
 package offlinelog
 
 import (
-	"encoding/binary"
-	"hash/crc32"
-	"slices"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
@@ -13,7 +10,6 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
-	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
 const (
@@ -57,41 +53,6 @@ func must(t testing.TB, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-}
-
-// storedBatch returns a batch of one record with its offset and term set.
-func storedBatch(offset batch.Offset, term batch.Term, payload string) []byte {
-	b := append(make([]byte, batch.HeaderSize), payload...)
-	binary.BigEndian.PutUint32(b[8:], uint32(len(b)-12))
-	b[16] = 2
-	binary.BigEndian.PutUint64(b[43:], ^uint64(0))
-	binary.BigEndian.PutUint16(b[51:], ^uint16(0))
-	binary.BigEndian.PutUint32(b[53:], ^uint32(0))
-	binary.BigEndian.PutUint32(b[57:], 1)
-	batch.SetOffsetAndTerm(b, offset, term)
-	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
-	return b
-}
-
-// injectEachIf is an injector that returns the result of the function.
-type injectEachIf func(errfs.Op) error
-
-func (i injectEachIf) Inject(op errfs.Op) error { return i(op) }
-
-func (i injectEachIf) String() string { return "each if" }
-
-// hook returns an injector that calls f before each operation and injects nothing.
-func hook(f func(errfs.Op)) injectEachIf {
-	return func(op errfs.Op) error { f(op); return nil }
-}
-
-// readOnly returns an injector that fails the test on any operation that modifies the disk.
-func readOnly(t testing.TB) injectEachIf {
-	return hook(func(op errfs.Op) {
-		if !slices.Contains([]errfs.Kind{errfs.OpOpen, errfs.OpRead, errfs.OpSize, errfs.OpList, errfs.OpClose}, op.Kind) {
-			t.Errorf("%v on a read-only disk", op)
-		}
-	})
 }
 
 // termOf returns the term with which a log was opened.

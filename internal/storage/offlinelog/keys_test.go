@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
@@ -66,7 +67,7 @@ func (s keyedShape) build(t *testing.T) *closedGroup {
 		if offset == 10 { // a frame that an election has left without its batch
 			must(t, log.Append([]seglog.Entry{frame(seglog.KindKeys, 99), frame(seglog.KindLogStart, keyedLogStart)}))
 		}
-		stored := seglog.Entry{Term: 1, Data: storedBatch(offset, 1, fmt.Sprintf("record %d.", offset))}
+		stored := seglog.Entry{Term: 1, Data: replicatest.Stored(offset, 1, fmt.Sprintf("record %d.", offset))}
 		must(t, log.Append([]seglog.Entry{frame(seglog.KindKeys, offset), stored}))
 	}
 	if s.learnedBelow > 0 {

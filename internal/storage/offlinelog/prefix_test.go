@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
@@ -49,7 +50,7 @@ func (p *closedGroup) publish(t *testing.T, store *prefix.Store, cleanPoint batc
 	for _, offsets := range files {
 		w := pass.NewWriter()
 		for _, offset := range offsets {
-			must(t, w.Append(storedBatch(offset, p.term, "a record")))
+			must(t, w.Append(replicatest.Stored(offset, p.term, "a record")))
 		}
 		f, err := w.Finish()
 		must(t, err)
@@ -152,7 +153,7 @@ func (p *closedGroup) withoutLogAfter(t *testing.T, n int) *memfs.FS {
 // atEachCrash returns an injector that calls check with the disks that a crash before each write may
 // leave.
 func (p *closedGroup) atEachCrash(mem *memfs.FS, check func(*memfs.FS, [16]byte, errfs.Op)) errfs.Injector {
-	return hook(func(op errfs.Op) {
+	return vfstest.Hook(func(op errfs.Op) {
 		if !slices.Contains([]errfs.Kind{errfs.OpRead, errfs.OpList, errfs.OpSize, errfs.OpOpen, errfs.OpClose}, op.Kind) {
 			check(mem.CrashClone(50*p.crashRNG.IntN(2), p.crashRNG), boot2, op)
 			check(mem.KillClone(), boot1, op)

@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
 // modelState is the expected state of a group after an entry.
@@ -148,7 +149,7 @@ func (c *groupScript) beginTerm() {
 }
 
 func (c *groupScript) putRecord(payload string) {
-	c.put(seglog.Entry{Kind: seglog.KindBatch, Data: storedBatch(c.end().nextOffset, c.term, payload)})
+	c.put(seglog.Entry{Kind: seglog.KindBatch, Data: replicatest.Stored(c.end().nextOffset, c.term, payload)})
 }
 
 func (c *groupScript) putLogStart(offset batch.Offset) { c.put(frame(seglog.KindLogStart, offset)) }

@@ -123,7 +123,7 @@ func TestCrashAtEachOperationLeavesTheOldOrTheNewPrefix(t *testing.T) {
 		before, after := c.states(t)
 		disk := c.disk(t)
 		var s *Store
-		s = open(t, configOn(t, disk, errfs.Wrap(disk, hook(func(op errfs.Op) error {
+		s = open(t, configOn(t, disk, errfs.Wrap(disk, vfstest.Injector(func(op errfs.Op) error {
 			if s == nil {
 				return nil
 			}
@@ -155,7 +155,7 @@ func TestErrorAtEachOperationIsRetriableOrFatal(t *testing.T) {
 				disk, injector := c.disk(t), errfs.OnIndex(n, fault)
 				s := openOn(t, disk)
 				var failed errfs.Op
-				s.cfg = configOn(t, disk, errfs.Wrap(disk, hook(func(op errfs.Op) error {
+				s.cfg = configOn(t, disk, errfs.Wrap(disk, vfstest.Injector(func(op errfs.Op) error {
 					err := injector.Inject(op)
 					if err != nil {
 						failed = op

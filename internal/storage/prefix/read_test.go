@@ -19,12 +19,6 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
-// hook is an injector that calls a function.
-type hook func(errfs.Op) error
-
-func (h hook) Inject(op errfs.Op) error { return h(op) }
-func (h hook) String() string           { return "hook" }
-
 func TestReadsMatchAModel(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -179,7 +173,7 @@ func TestReadSurvivesTheRemovalOfItsNextFile(t *testing.T) {
 		disk := threeFiles(t)
 		var s *Store
 		published := false
-		s = open(t, configOn(t, disk, errfs.Wrap(disk, hook(func(op errfs.Op) error {
+		s = open(t, configOn(t, disk, errfs.Wrap(disk, vfstest.Injector(func(op errfs.Op) error {
 			if op.Kind == errfs.OpOpen && strings.Contains(op.Path, "0100-") && !published {
 				published = true
 				check(t, replace(s, s.Manifest().Files[1:], 200, batchesAt(110, 198)))
@@ -243,7 +237,7 @@ func TestReadersDoNotWaitForASync(t *testing.T) {
 // Only a batch that is returned is read, and it is read straight into the caller's buffer.
 func TestLargeBatchIsNotBuffered(t *testing.T) {
 	disk, reads := vfstest.NewDisk(t, testDir), 0
-	s := open(t, configOn(t, disk, errfs.Wrap(disk, errfs.On(errfs.OpRead, hook(func(errfs.Op) error { reads++; return nil })))))
+	s := open(t, configOn(t, disk, errfs.Wrap(disk, errfs.On(errfs.OpRead, vfstest.Injector(func(errfs.Op) error { reads++; return nil })))))
 	large := newBatch(5, 2, 1<<20, 9)
 	check(t, replace(s, nil, 20, [][]byte{large}))
 	_, tooSmall, err := s.Read(nil, 6, noLimit, 1000, false)
@@ -323,7 +317,7 @@ func TestReadIsRepeatedIfItsFileWasReplacedAndRestored(t *testing.T) {
 func TestVerifyAcceptsFileThatWasReplacedAndRestored(t *testing.T) {
 	var s *Store
 	armed := false
-	s = openOn(t, errfs.Wrap(vfstest.NewDisk(t, testDir), hook(func(op errfs.Op) error {
+	s = openOn(t, errfs.Wrap(vfstest.NewDisk(t, testDir), vfstest.Injector(func(op errfs.Op) error {
 		if !armed || op.Kind != errfs.OpOpen {
 			return nil
 		}

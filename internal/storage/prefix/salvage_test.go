@@ -128,7 +128,7 @@ func TestRepairSurvivesACrashOrAnErrorAtEachOperation(t *testing.T) {
 		for n, reached := 0, true; reached; n++ {
 			disk, injector := original.KillClone(), errfs.OnIndex(n, errfs.ENOSPC)
 			s, _ := inspect(t, configOn(t, disk, disk))
-			s.cfg = configOn(t, disk, errfs.Wrap(disk, hook(func(op errfs.Op) error {
+			s.cfg = configOn(t, disk, errfs.Wrap(disk, vfstest.Injector(func(op errfs.Op) error {
 				if op.Kind == errfs.OpRead || op.Kind == errfs.OpClose {
 					return nil
 				}

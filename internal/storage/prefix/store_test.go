@@ -13,7 +13,7 @@ import (
 )
 
 func TestEmptyPrefixDoesNotTouchTheDisk(t *testing.T) {
-	disk := errfs.Wrap(vfstest.NewDisk(t, testDir), hook(func(op errfs.Op) error {
+	disk := errfs.Wrap(vfstest.NewDisk(t, testDir), vfstest.Injector(func(op errfs.Op) error {
 		t.Errorf("unexpected %v", op)
 		return nil
 	}))

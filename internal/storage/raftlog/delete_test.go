@@ -151,27 +151,6 @@ func TestDeleteGroupsAndDropTombstonesEveryCrash(t *testing.T) {
 
 const asideDir = "groups/aside"
 
-// contentOf returns the files of a directory by name.
-func contentOf(t *testing.T, disk vfs.FS, dir string) map[string]string {
-	t.Helper()
-	names, err := disk.List(dir)
-	must(t, err)
-	content := map[string]string{}
-	for _, name := range names {
-		file, err := disk.Open(filepath.Join(dir, name))
-		must(t, err)
-		size, err := file.Size()
-		must(t, err)
-		b := make([]byte, size)
-		if size > 0 {
-			_, err = file.ReadAt(b, 0)
-		}
-		must(t, errors.Join(err, file.Close()))
-		content[name] = string(b)
-	}
-	return content
-}
-
 // replaceReplica gives group 1 its next replica ID, from wherever an earlier attempt has stopped.
 func replaceReplica(t *testing.T, disk vfs.FS, state *statefile.File, snap snapshot.Snapshot) Config {
 	t.Helper()
@@ -190,7 +169,7 @@ func replaceReplica(t *testing.T, disk vfs.FS, state *statefile.File, snap snaps
 func TestSetAsideEveryCrash(t *testing.T) {
 	mem := diskWithGroups(t, 1)
 	old := logConfig(mem, nil, 1)
-	want := contentOf(t, mem, old.Dir)
+	want := filesOf(t, mem, old.Dir)
 	snap, err := readGroupSnapshot(old, 1)
 	must(t, err)
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -207,13 +186,13 @@ func TestSetAsideEveryCrash(t *testing.T) {
 	for disk, boot := range maps.Clone(crashes) {
 		state, _ := openState(t, disk, boot)
 		known, _ := state.Group(1)
-		if state.HasReplica(1) && known.Replica == old.Identity.Replica && !maps.Equal(contentOf(t, disk, old.Dir), want) {
+		if state.HasReplica(1) && known.Replica == old.Identity.Replica && !maps.Equal(filesOf(t, disk, old.Dir), want) {
 			t.Fatal("the old replica would open without some of its files")
 		}
 		l, _, err := OpenGroup(replaceReplica(t, disk, state, snap))
 		must(t, err)
 		must(t, l.Close())
-		if got := contentOf(t, disk, asideDir); !maps.Equal(got, want) {
+		if got := filesOf(t, disk, asideDir); !maps.Equal(got, want) {
 			t.Fatalf("%d files were set aside, want the %d of the old replica, unchanged", len(got), len(want))
 		}
 	}
@@ -224,14 +203,14 @@ func TestSetAsideContinuesAMoveOfSingleFiles(t *testing.T) {
 	disk := diskWithGroups(t, 1)
 	state, _ := openState(t, disk, boot1)
 	cfg := logConfig(disk, state, 1)
-	want := contentOf(t, disk, cfg.Dir)
+	want := filesOf(t, disk, cfg.Dir)
 	must(t, state.Begin(statefile.Intent{Kind: statefile.IntentSetAside}, 1))
 	must(t, disk.MkdirAll(asideDir))
 	moved := slices.Min(slices.Collect(maps.Keys(want)))
 	must(t, disk.Rename(filepath.Join(cfg.Dir, moved), filepath.Join(asideDir, moved)))
 
 	must(t, SetAside(cfg, asideDir))
-	if got := contentOf(t, disk, asideDir); !maps.Equal(got, want) || state.Recorded(1).Live {
+	if got := filesOf(t, disk, asideDir); !maps.Equal(got, want) || state.Recorded(1).Live {
 		t.Errorf("%d files were set aside, want %d and a tombstone", len(got), len(want))
 	}
 }

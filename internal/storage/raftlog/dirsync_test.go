@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // cleanGroup returns a group of n segments with snapshots, whose recovery point and log start
@@ -117,7 +118,7 @@ func TestFailedDirectorySyncIsPermanent(t *testing.T) {
 	c := builtGroup(t, mem, mem, 1)
 	must(t, c.w.flushNow([]*pb.Message{nil}))
 	armed := false
-	c.fs = errfs.Wrap(mem, injectWhen(func(op errfs.Op) error {
+	c.fs = errfs.Wrap(mem, vfstest.Injector(func(op errfs.Op) error {
 		if armed && op.Kind == errfs.OpSyncDir {
 			return syscall.EIO
 		}
@@ -140,8 +141,3 @@ func TestFailedDirectorySyncIsPermanent(t *testing.T) {
 		t.Errorf("DropBefore = %v, want ErrSync", err)
 	}
 }
-
-type injectWhen func(errfs.Op) error
-
-func (f injectWhen) Inject(op errfs.Op) error { return f(op) }
-func (f injectWhen) String() string           { return "when" }

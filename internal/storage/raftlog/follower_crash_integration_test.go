@@ -4,7 +4,6 @@ package raftlog
 
 import (
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/storage/statefile"
@@ -14,18 +13,7 @@ import (
 
 // Each operation fails once while a replica follows changing leaders.
 func TestFollowerSurvivesEveryError(t *testing.T) {
-	for i, failure := range []errfs.Injector{errfs.EIO, errfs.ShortWrite(90, syscall.EIO), errfs.ENOSPC, errfs.ShortWrite(90, syscall.ENOSPC)} {
-		for n := i % *groupStride; ; n += *groupStride {
-			injector := errfs.OnIndex(n, failure)
-			followUntilError(t, injector, withWAL(i, n))
-			if !injector.Reached() {
-				if n < 100 {
-					t.Fatalf("only %d operations", n)
-				}
-				break
-			}
-		}
-	}
+	failEachOperation(t, followUntilError)
 }
 
 func followUntilError(t *testing.T, injector *errfs.Index, wal bool) {

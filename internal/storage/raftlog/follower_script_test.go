@@ -99,19 +99,11 @@ func (c *followerScript) snap(b branch, index raftid.Index) snapshot.Snapshot {
 }
 
 func (c *followerScript) open(boot [16]byte) error {
-	state, report, err := openReplayed(c.fs, boot)
+	cfg, log, err := openRecovered(c.cfg, c.fs, boot)
 	if err != nil {
 		return err
 	}
-	cfg := c.cfg
-	cfg.FS, cfg.State, cfg.SameBoot = c.fs, state, report.SameBoot
-	log, _, err := OpenGroup(cfg)
-	if err != nil {
-		return errors.Join(err, state.Close())
-	}
-	if err := state.FinishRecovery(); err != nil {
-		return errors.Join(err, log.Close(), state.Close())
-	}
+	state := cfg.State
 	c.cfg, c.log, c.rolled = cfg, log, log.MissingSnapshots()
 	c.flush = NewFlushers(0, state, Events{
 		Fatal: func(err error) { c.failed = err },
@@ -343,15 +335,8 @@ func (c *followerScript) drop() error {
 // checkDisk opens a crashed disk and checks that the log is a possible one and is usable.
 func (c *followerScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 	t.Helper()
-	state, report, err := openReplayed(disk, boot)
-	must(t, err)
-	cfg := c.cfg
-	cfg.FS, cfg.State, cfg.SameBoot = disk, state, report.SameBoot
-	l, found, err := OpenGroup(cfg)
-	must(t, err)
-	if len(found.CorruptSnapshots) > 0 {
-		t.Fatalf("corrupt snapshots = %v, want none", found.CorruptSnapshots)
-	}
+	cfg, l := openCrashed(t, c.cfg, disk, boot)
+	state := cfg.State
 	if _, pending := state.Pending(1); pending {
 		t.Fatal("an intent is still pending")
 	}

@@ -61,10 +61,15 @@ func TestGroupSurvivesEveryCrash(t *testing.T) {
 // Each operation of a script fails once. A non-fatal failure can be retried; after a fatal one the
 // next process finds all acknowledged entries.
 func TestGroupSurvivesEveryError(t *testing.T) {
+	failEachOperation(t, groupUntilError)
+}
+
+// failEachOperation calls run with injectors that each fail one operation of a script.
+func failEachOperation(t *testing.T, run func(t *testing.T, injector *errfs.Index, wal bool)) {
 	for i, failure := range []errfs.Injector{errfs.EIO, errfs.ShortWrite(90, syscall.EIO), errfs.ENOSPC, errfs.ShortWrite(90, syscall.ENOSPC)} {
 		for n := i % *groupStride; ; n += *groupStride {
 			injector := errfs.OnIndex(n, failure)
-			groupUntilError(t, injector, withWAL(i, n))
+			run(t, injector, withWAL(i, n))
 			if !injector.Reached() {
 				if n < 100 {
 					t.Fatalf("only %d operations", n)

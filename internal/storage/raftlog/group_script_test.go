@@ -102,19 +102,11 @@ func (s modelState) after(e *pb.Entry) modelState {
 
 // open opens the state file and the group.
 func (c *groupScript) open(boot [16]byte) error {
-	state, report, err := openReplayed(c.fs, boot)
+	cfg, log, err := openRecovered(c.cfg, c.fs, boot)
 	if err != nil {
 		return err
 	}
-	cfg := c.cfg
-	cfg.FS, cfg.State, cfg.SameBoot = c.fs, state, report.SameBoot
-	log, _, err := OpenGroup(cfg)
-	if err != nil {
-		return errors.Join(err, state.Close())
-	}
-	if err := state.FinishRecovery(); err != nil {
-		return errors.Join(err, log.Close(), state.Close())
-	}
+	state := cfg.State
 	c.cfg, c.log, c.rolled = cfg, log, nil
 	c.flush = &Flushers{state: state, recorder: recorder{state: state, pending: map[raftid.Group]seglog.RecoveryPoint{}}}
 	if c.wal {
@@ -311,15 +303,8 @@ func (c *groupScript) truncate(boot [16]byte) error {
 // ones, that the state can be rebuilt, and that the group is usable.
 func (c *groupScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 	t.Helper()
-	state, report, err := openReplayed(disk, boot)
-	must(t, err)
-	cfg := c.cfg
-	cfg.FS, cfg.State, cfg.SameBoot = disk, state, report.SameBoot
-	l, found, err := OpenGroup(cfg)
-	must(t, err)
-	if len(found.CorruptSnapshots) > 0 {
-		t.Fatalf("corrupt snapshots = %v, want none", found.CorruptSnapshots)
-	}
+	cfg, l := openCrashed(t, c.cfg, disk, boot)
+	state := cfg.State
 	last := c.checkLog(t, l)
 	first, _ := l.FirstIndex()
 	// During a drop, the first remaining segment may have no snapshot.
@@ -415,4 +400,35 @@ func (l *Log) truncateNow(from raftid.Index) error {
 		return fmt.Errorf("truncate group %d at entry %d: %w", l.group, from, vfs.WrapDiskFull(err))
 	}
 	return nil
+}
+
+// openRecovered opens the state file and the group on a disk, and finishes the recovery.
+func openRecovered(cfg Config, disk vfs.FS, boot [16]byte) (Config, *Log, error) {
+	state, report, err := openReplayed(disk, boot)
+	if err != nil {
+		return cfg, nil, err
+	}
+	cfg.FS, cfg.State, cfg.SameBoot = disk, state, report.SameBoot
+	log, _, err := OpenGroup(cfg)
+	if err != nil {
+		return cfg, nil, errors.Join(err, state.Close())
+	}
+	if err := state.FinishRecovery(); err != nil {
+		return cfg, nil, errors.Join(err, log.Close(), state.Close())
+	}
+	return cfg, log, nil
+}
+
+// openCrashed opens the group on a crashed disk, where no snapshot may be corrupt.
+func openCrashed(t testing.TB, cfg Config, disk *memfs.FS, boot [16]byte) (Config, *Log) {
+	t.Helper()
+	state, report, err := openReplayed(disk, boot)
+	must(t, err)
+	cfg.FS, cfg.State, cfg.SameBoot = disk, state, report.SameBoot
+	l, found, err := OpenGroup(cfg)
+	must(t, err)
+	if len(found.CorruptSnapshots) > 0 {
+		t.Fatalf("corrupt snapshots = %v, want none", found.CorruptSnapshots)
+	}
+	return cfg, l
 }

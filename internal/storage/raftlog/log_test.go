@@ -2,9 +2,7 @@ package raftlog
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
-	"hash/crc32"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -22,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
 const logReplica = raftid.Replica(1<<32 | 1)
@@ -49,19 +48,7 @@ func newLog(t testing.TB, fs vfs.FS, state *statefile.File, group raftid.Group) 
 	return l
 }
 
-// storedBatch returns a batch of one record with its offset and term set.
-func storedBatch(offset batch.Offset, term batch.Term, payload string) []byte {
-	b := append(make([]byte, batch.HeaderSize), payload...)
-	binary.BigEndian.PutUint32(b[8:], uint32(len(b)-12))
-	b[16] = 2
-	binary.BigEndian.PutUint64(b[43:], ^uint64(0))
-	binary.BigEndian.PutUint16(b[51:], ^uint16(0))
-	binary.BigEndian.PutUint32(b[53:], ^uint32(0))
-	binary.BigEndian.PutUint32(b[57:], 1)
-	batch.SetOffsetAndTerm(b, offset, term)
-	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
-	return b
-}
+var storedBatch = replicatest.Stored
 
 func entry(index, term uint64, data []byte) *pb.Entry {
 	return &pb.Entry{Type: pb.EntryNormal.Enum(), Index: new(index), Term: new(term), Data: data}

@@ -202,7 +202,7 @@ func (c *crash) check(t *testing.T, rng *rand.Rand, where string) {
 	disk := c.disk.KillClone()
 	var again []*memfs.FS
 	var boots []bool
-	w := injectorFunc(func(op errfs.Op) error {
+	w := vfstest.Injector(func(op errfs.Op) error {
 		if !reads(op) {
 			again = append(again, disk.KillClone(), disk.CrashClone(rng.IntN(101), rng))
 			boots = append(boots, c.sameBoot, false)
@@ -240,9 +240,3 @@ func (c *crash) check(t *testing.T, rng *rand.Rand, where string) {
 	}
 	must(t, l.Close())
 }
-
-type injectorFunc func(errfs.Op) error
-
-func (f injectorFunc) Inject(op errfs.Op) error { return f(op) }
-
-func (f injectorFunc) String() string { return "function" }

@@ -76,7 +76,7 @@ func TestDiscardCorruptAtEveryEntry(t *testing.T) {
 // crash would leave.
 func (s *storedLog) checkingEachCrash(t testing.TB, right func(names []string) bool) Config {
 	cfg := s.cfg
-	cfg.FS = errfs.Wrap(s.disk, injectorFunc(func(op errfs.Op) error {
+	cfg.FS = errfs.Wrap(s.disk, vfstest.Injector(func(op errfs.Op) error {
 		for _, disk := range []vfs.FS{s.disk, s.disk.CrashClone(0, nil)} {
 			names, err := disk.List(testDir)
 			must(t, err)

@@ -100,12 +100,6 @@ func TestRecoveryIndexesTailOnlyAfterItsSync(t *testing.T) {
 	}
 }
 
-// beforeOp is an errfs.Injector that only observes.
-type beforeOp func(errfs.Op)
-
-func (f beforeOp) Inject(op errfs.Op) error { f(op); return nil }
-func (beforeOp) String() string             { return "observer" }
-
 // A page that only the cache has is evicted before each read of a start in turn. The log never
 // opens with an entry that it cannot read, and the loss is never called corruption.
 func TestEvictionDuringRecovery(t *testing.T) {
@@ -113,7 +107,7 @@ func TestEvictionDuringRecovery(t *testing.T) {
 		u, reads := newUnsyncedTail(t, true), 0
 		reached = false
 		cfg := testConfig(u.disk)
-		cfg.FS = errfs.Wrap(u.disk, beforeOp(func(op errfs.Op) {
+		cfg.FS = errfs.Wrap(u.disk, vfstest.Hook(func(op errfs.Op) {
 			switch {
 			case filepath.Ext(op.Path) != logSuffix:
 			case op.Kind == errfs.OpWrite:

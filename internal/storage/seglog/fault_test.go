@@ -165,7 +165,7 @@ func TestAppendAfterFailedRollKeepsIndexesUnique(t *testing.T) {
 		disk := vfstest.NewDisk(t, testDir)
 		inject := false
 		injector := errfs.OnIndex(n, errfs.ENOSPC)
-		cfg := testConfig(errfs.Wrap(disk, injectorFunc(func(op errfs.Op) error {
+		cfg := testConfig(errfs.Wrap(disk, vfstest.Injector(func(op errfs.Op) error {
 			if !inject || !failsRollRetriably(op) {
 				return nil
 			}

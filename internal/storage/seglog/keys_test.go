@@ -151,7 +151,7 @@ func TestPutOffRollSurvivesAFullDisk(t *testing.T) {
 	entries := slices.Concat(m.keyed(24, 10), m.keyed(24, 10))
 	for n, reached := 0, true; reached; n++ {
 		armed, full := false, errfs.OnIndex(n, errfs.ShortWrite(7, syscall.ENOSPC))
-		l := create(t, testConfig(errfs.Wrap(vfstest.NewDisk(t, testDir), injectorFunc(func(op errfs.Op) error {
+		l := create(t, testConfig(errfs.Wrap(vfstest.NewDisk(t, testDir), vfstest.Injector(func(op errfs.Op) error {
 			if armed && (op.Kind == errfs.OpWrite || op.Kind == errfs.OpCreate) {
 				return full.Inject(op)
 			}
@@ -197,7 +197,7 @@ func TestFetchOfKeyedBatchesTakesFewReads(t *testing.T) {
 		{3000, 24, 100, 3}, {3, 24, smallBytes, 3}, {3, smallBytes, 100, 3},
 	} {
 		m, reads := newEntryGen(5), 0
-		l := create(t, Config{Dir: testDir, FS: errfs.Wrap(vfstest.NewDisk(t, testDir), beforeOp(func(op errfs.Op) {
+		l := create(t, Config{Dir: testDir, FS: errfs.Wrap(vfstest.NewDisk(t, testDir), vfstest.Hook(func(op errfs.Op) {
 			if op.Kind == errfs.OpRead {
 				reads++
 			}

@@ -89,7 +89,7 @@ func TestEveryReadMarksItsSegment(t *testing.T) {
 		} {
 			t.Run(fmt.Sprint(name, c.suffix, " ", c.err), func(t *testing.T) {
 				s, faulty, changes := newStoredLog(t), false, 0
-				l := s.reopen(t, errfs.Wrap(s.disk, injectorFunc(func(op errfs.Op) error {
+				l := s.reopen(t, errfs.Wrap(s.disk, vfstest.Injector(func(op errfs.Op) error {
 					if faulty && op.Kind == errfs.OpRead && filepath.Base(op.Path) == storedNames[0]+c.suffix {
 						return c.err
 					}
@@ -160,7 +160,7 @@ func TestRepeatedVerificationReadsOneEntry(t *testing.T) {
 	l, s := markedLog(t)
 	must(t, l.SaveCorrupt())
 	reads := 0
-	l = s.reopen(t, errfs.Wrap(s.disk, errfs.On(errfs.OpRead, beforeOp(func(errfs.Op) { reads++ }))))
+	l = s.reopen(t, errfs.Wrap(s.disk, errfs.On(errfs.OpRead, vfstest.Hook(func(errfs.Op) { reads++ }))))
 	l.VerifyCorrupt(t.Context())
 	reads = 0
 	l.VerifyCorrupt(t.Context())
@@ -179,7 +179,7 @@ func TestMarkerSurvivesEveryCrash(t *testing.T) {
 		must(t, l.SaveCorrupt())
 		_, _ = l.Entry(12)
 		fault := errfs.OnIndex(n, errfs.ShortWrite(9, syscall.ENOSPC))
-		l.cfg.FS = errfs.Wrap(s.disk, injectorFunc(func(op errfs.Op) error {
+		l.cfg.FS = errfs.Wrap(s.disk, vfstest.Injector(func(op errfs.Op) error {
 			for _, disk := range []vfs.FS{s.disk.KillClone(), s.disk.CrashClone(0, nil), s.disk.CrashClone(50, rng)} {
 				if got := s.reopen(t, disk).CorruptSegments(); len(got) == 0 || got[0].First != 2 || got[0].Position == 0 {
 					t.Fatalf("crash before %+v: corrupt segments = %+v", op, got)

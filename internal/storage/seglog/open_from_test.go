@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // storedNames are the segment names of a storedLog.
@@ -33,7 +34,7 @@ func TestOpenFromSkipsOlderSegments(t *testing.T) {
 	for k, from := range []raftid.Index{2, 10, 18} {
 		reads := map[string]int{}
 		watched := *s
-		watched.cfg.FS = errfs.Wrap(s.disk, injectorFunc(func(op errfs.Op) error {
+		watched.cfg.FS = errfs.Wrap(s.disk, vfstest.Injector(func(op errfs.Op) error {
 			if op.Kind == errfs.OpRead {
 				reads[filepath.Base(op.Path)]++
 			}

@@ -424,7 +424,7 @@ func TestQuarantineIsDurableBeforeTruncation(t *testing.T) {
 	torn := s.with(t, name, append(bytes.Clone(content), bad...))
 	for _, sameBoot := range []bool{false, true} {
 		disk := torn.disk.KillClone()
-		watch := injectorFunc(func(errfs.Op) error {
+		watch := vfstest.Injector(func(errfs.Op) error {
 			for name, left := range files(t, disk.CrashClone(0, nil), testDir) {
 				if (name == s.last+logSuffix || filepath.Ext(name) == ".cut") && strings.HasSuffix(left, string(bad)) {
 					return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // An index file holds nothing that its segment lacks, so an unreadable one is rebuilt.
@@ -155,7 +156,7 @@ func TestCorruptSegmentIsRescannedOnce(t *testing.T) {
 	content[headerSize+200] ^= 1
 	s = s.with(t, name, content)
 	cfg := s.cfg
-	cfg.FS = errfs.Wrap(s.disk, injectorFunc(func(op errfs.Op) error {
+	cfg.FS = errfs.Wrap(s.disk, vfstest.Injector(func(op errfs.Op) error {
 		if op.Kind == errfs.OpRead && filepath.Base(op.Path) == name {
 			reads++
 		}

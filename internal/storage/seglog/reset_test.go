@@ -63,7 +63,7 @@ func TestFailedResetCanBeRetried(t *testing.T) {
 		must(t, l.Close())
 		injector := errfs.OnIndex(n, errfs.ENOSPC)
 		inject := false
-		s.cfg.FS = errfs.Wrap(s.disk, injectorFunc(func(op errfs.Op) error {
+		s.cfg.FS = errfs.Wrap(s.disk, vfstest.Injector(func(op errfs.Op) error {
 			if !inject {
 				return nil
 			}

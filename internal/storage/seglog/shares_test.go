@@ -32,7 +32,7 @@ func (m *entryGen) shared(batches, batchSize, frames int) (entries []Entry) {
 // countedLog returns a log with the entries, and the number of its reads from now on.
 func countedLog(t *testing.T, entries []Entry, perSegment int) (*Log, *int) {
 	reads := new(int)
-	disk := errfs.Wrap(vfstest.NewDisk(t, testDir), beforeOp(func(op errfs.Op) {
+	disk := errfs.Wrap(vfstest.NewDisk(t, testDir), vfstest.Hook(func(op errfs.Op) {
 		if op.Kind == errfs.OpRead {
 			*reads++
 		}

@@ -137,7 +137,7 @@ func TestOpenFreesSpareSpaceOfSealedSegmentsOnce(t *testing.T) {
 		l, _ = open(t, spareConfig(disk), opt)
 		must(t, l.Close())
 
-		observer := beforeOp(func(op errfs.Op) {
+		observer := vfstest.Hook(func(op errfs.Op) {
 			if op.Kind == errfs.OpTruncate {
 				t.Errorf("the second Open truncates %s again", filepath.Base(op.Path))
 			}

@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
 
 // opened returns an open log with 23 entries in segments that start at 2, 10 and 18.
@@ -59,7 +60,7 @@ func TestFailedRollCanBeRetried(t *testing.T) {
 			must(t, l.Close())
 			injector := errfs.OnIndex(n, errfs.ENOSPC)
 			inject := false
-			s.cfg.FS = errfs.Wrap(s.disk, injectorFunc(func(op errfs.Op) error {
+			s.cfg.FS = errfs.Wrap(s.disk, vfstest.Injector(func(op errfs.Op) error {
 				if !inject || !failsRollRetriably(op) {
 					return nil
 				}
@@ -137,7 +138,7 @@ func TestFailedDropBeforeCanBeRetried(t *testing.T) {
 		must(t, l.Close())
 		injector := errfs.OnIndex(n, errfs.EIO)
 		inject := false
-		s.cfg.FS = errfs.Wrap(s.disk, injectorFunc(func(op errfs.Op) error {
+		s.cfg.FS = errfs.Wrap(s.disk, vfstest.Injector(func(op errfs.Op) error {
 			if !inject {
 				return nil
 			}
@@ -280,7 +281,7 @@ func TestTruncateRemovesFailedWrite(t *testing.T) {
 			l, s := opened(t)
 			must(t, l.Close())
 			fail := false
-			s.cfg.FS = errfs.Wrap(s.disk, injectorFunc(func(op errfs.Op) error {
+			s.cfg.FS = errfs.Wrap(s.disk, vfstest.Injector(func(op errfs.Op) error {
 				if fail && op.Kind == errfs.OpWrite && strings.HasSuffix(op.Path, suffix) {
 					fail = false
 					return errfs.ShortWrite(250, syscall.ENOSPC).Inject(op)
@@ -346,7 +347,7 @@ func TestTruncateIntoUnreadableSegmentChangesNothing(t *testing.T) {
 		l, s := opened(t)
 		must(t, l.Close())
 		injector, on := errfs.OnIndex(n, errfs.EIO), false
-		s.cfg.FS = errfs.Wrap(s.disk, injectorFunc(func(op errfs.Op) error {
+		s.cfg.FS = errfs.Wrap(s.disk, vfstest.Injector(func(op errfs.Op) error {
 			if on && (op.Kind == errfs.OpRead || op.Kind == errfs.OpSize) {
 				return injector.Inject(op)
 			}

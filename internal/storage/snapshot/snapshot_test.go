@@ -210,7 +210,7 @@ func TestWriteSnapshotIsAtomicAtEveryCrash(t *testing.T) {
 			must(t, Write(clone, testDir, newer)) // despite leftovers
 		}
 	}
-	must(t, Write(errfs.Wrap(mem, hook(crashCheck)), testDir, newer))
+	must(t, Write(errfs.Wrap(mem, vfstest.Hook(crashCheck)), testDir, newer))
 	if crashes < 20 {
 		t.Fatalf("only %d crashes", crashes)
 	}

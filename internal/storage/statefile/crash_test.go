@@ -206,12 +206,6 @@ func stateBytes(t *testing.T, mem *memfs.FS) []byte {
 	return vfstest.Read(t, mem, stateDir+"/"+names[len(names)-2]) // the last is the sync mark
 }
 
-// hook is an injector that is called before each operation and injects nothing.
-type hook func(errfs.Op)
-
-func (h hook) Inject(op errfs.Op) error { h(op); return nil }
-func (h hook) String() string           { return "hook" }
-
 // The machine or the process crashes before each file operation of a random script.
 func TestStateSurvivesEveryCrash(t *testing.T) {
 	for seed := range uint64(*stateSeeds) {
@@ -227,7 +221,7 @@ func TestStateSurvivesEveryCrash(t *testing.T) {
 				c.checkCrash(t, mem.CrashClone(c.crashRNG.IntN(101), c.crashRNG), boot2, c.synced)
 				c.checkCrash(t, mem.KillClone(), boot1, len(c.history)-2)
 			}
-			c.state = createState(t, errfs.Wrap(mem, hook(crashCheck)))
+			c.state = createState(t, errfs.Wrap(mem, vfstest.Hook(crashCheck)))
 			must(t, c.state.CreateReplica(0, 70, 1))
 			c.history = append(c.history, c.groups())
 			c.synced = 1
@@ -262,7 +256,7 @@ func TestCreateStateIsAtomic(t *testing.T) {
 			openState(t, clone.CrashClone(0, nil), boot2)
 		}
 	}
-	createState(t, errfs.Wrap(mem, hook(crashCheck)))
+	createState(t, errfs.Wrap(mem, vfstest.Hook(crashCheck)))
 	crashCheck(errfs.Op{})
 	if _, _, err := Open(mem.CrashClone(0, nil), stateDir, boot2); err != nil {
 		t.Fatalf("the file is not durable when Create returns: %v", err)
@@ -287,7 +281,7 @@ func TestStateRewriteSurvivesEveryCrash(t *testing.T) {
 		}
 		c.checkCrash(t, mem.KillClone(), boot1, len(c.history)-2)
 	}
-	c.state = createState(t, errfs.Wrap(mem, hook(crashCheck)))
+	c.state = createState(t, errfs.Wrap(mem, vfstest.Hook(crashCheck)))
 	for len(c.history) < 200 {
 		must(t, c.step())
 	}

@@ -76,7 +76,7 @@ func TestRewriteIsPostponedOnFullDisk(t *testing.T) {
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))
 	attempts := 0
-	s.fs = errfs.Wrap(mem, hook(func(op errfs.Op) {
+	s.fs = errfs.Wrap(mem, vfstest.Hook(func(op errfs.Op) {
 		if op.Kind == errfs.OpCreate {
 			attempts++
 		}
@@ -123,7 +123,7 @@ func TestRewriteIsPostponedOnFullDisk(t *testing.T) {
 func TestBufferedRecordIsWrittenBeforeNext(t *testing.T) {
 	mem := vfstest.NewDisk(t, stateDir)
 	failing := true
-	full := injectEachIf(func(op errfs.Op) error {
+	full := vfstest.Injector(func(op errfs.Op) error {
 		if failing && op.Kind == errfs.OpWrite && op.Off > 0 {
 			return syscall.EDQUOT
 		}
@@ -148,7 +148,7 @@ func TestBufferedRecordIsWrittenBeforeNext(t *testing.T) {
 func TestRewriteIncludesBufferedRecords(t *testing.T) {
 	mem := vfstest.NewDisk(t, stateDir)
 	failing := false
-	s := createState(t, errfs.Wrap(mem, injectEachIf(func(op errfs.Op) error {
+	s := createState(t, errfs.Wrap(mem, vfstest.Injector(func(op errfs.Op) error {
 		if failing && op.Kind == errfs.OpWrite && op.Off > 0 {
 			return syscall.ENOSPC
 		}
@@ -171,12 +171,6 @@ func TestRewriteIncludesBufferedRecords(t *testing.T) {
 	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 2, Vote: 70})
 	wantGroup(t, s, 2, GroupState{Replica: 71, Live: true, Term: 1})
 }
-
-// injectEachIf is an injector that returns the result of the function.
-type injectEachIf func(errfs.Op) error
-
-func (i injectEachIf) Inject(op errfs.Op) error { return i(op) }
-func (i injectEachIf) String() string           { return "each if" }
 
 // Close does not wait for space, and unacknowledged records are lost.
 func TestCloseOnFullDiskDropsBufferedRecords(t *testing.T) {
@@ -220,7 +214,7 @@ func TestReadStateChangesNothing(t *testing.T) {
 		must(t, f.Close())
 	}
 	before := fmt.Sprint(vfstest.ReadDir(t, mem, stateDir))
-	r, report, err := Read(errfs.Wrap(mem, readOnly{t}), stateDir, boot1)
+	r, report, err := Read(errfs.Wrap(mem, vfstest.ReadOnly(t)), stateDir, boot1)
 	must(t, err)
 	if !report.SameBoot || report.TruncatedBytes == 0 || r.Node() != testNode || !slices.Equal(r.deleting(), []raftid.Group{1}) {
 		t.Fatalf("report %+v, node %+v, deleting %v", report, r.Node(), r.deleting())
@@ -237,16 +231,3 @@ func TestReadStateChangesNothing(t *testing.T) {
 		t.Fatalf("missing directory: err = %v, want ErrNotExist", err)
 	}
 }
-
-// readOnly fails the test on any operation that modifies the disk.
-type readOnly struct{ t testing.TB }
-
-func (r readOnly) Inject(op errfs.Op) error {
-	switch op.Kind {
-	case errfs.OpOpen, errfs.OpRead, errfs.OpSize, errfs.OpList, errfs.OpClose:
-	default:
-		r.t.Errorf("%v on a read-only disk", op)
-	}
-	return nil
-}
-func (r readOnly) String() string { return "read only" }

@@ -87,3 +87,10 @@ func Consume(p Reader, from batch.Offset) (records string, next batch.Offset, er
 		from = h.NextOffset()
 	}
 }
+
+// Stored returns a batch of one record without a producer ID, with its offset and term set.
+func Stored(offset batch.Offset, term batch.Term, payload string) []byte {
+	b := Batch(-1, -1, -1, 1, []byte(payload))
+	batch.SetOffsetAndTerm(b, offset, term)
+	return b
+}

@@ -1,5 +1,5 @@
-// Package vfstest creates, reads and corrupts the files of a vfs.FS in tests. Every error ends the
-// test.
+// Package vfstest creates, reads and corrupts the files of a vfs.FS in tests, and observes its
+// operations. Every error ends the test.
 package vfstest
 
 import (
