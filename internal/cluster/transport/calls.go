@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"sync"
+
+	"github.com/oncemq/oncemq/internal/base/fields"
 )
 
 const (
@@ -98,10 +100,10 @@ func (c *connection) call(ctx context.Context, method uint8, body []byte) ([]byt
 }
 
 func (c *connection) receiveReply(head, body []byte) error {
-	f := fields{src: head}
-	id := f.u64()
-	failed := f.u8()
-	if !f.done() {
+	f := fields.NewReader(head)
+	id := f.Uint64()
+	failed := f.Uint8()
+	if !f.Done() {
 		return errMessage
 	}
 
@@ -152,10 +154,10 @@ var errDuplicateCall = errors.New("duplicate call id")
 
 // receiveCall serves a call on a new goroutine. Its slot is released once the reply is written.
 func (c *connection) receiveCall(head, body []byte) error {
-	f := fields{src: head}
-	id := f.u64()
-	method := f.u8()
-	if !f.done() {
+	f := fields.NewReader(head)
+	id := f.Uint64()
+	method := f.Uint8()
+	if !f.Done() {
 		return errMessage
 	}
 
@@ -184,9 +186,9 @@ func (c *connection) receiveCall(head, body []byte) error {
 }
 
 func (c *connection) receiveCancel(head []byte) error {
-	f := fields{src: head}
-	id := f.u64()
-	if !f.done() {
+	f := fields.NewReader(head)
+	id := f.Uint64()
+	if !f.Done() {
 		return errMessage
 	}
 	c.incoming.end(id)

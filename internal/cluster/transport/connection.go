@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
@@ -182,10 +183,10 @@ func (c *connection) echoHead() []byte {
 
 // receiveEcho records the ticks in a ping or pong. It ignores an echo from the future.
 func (c *connection) receiveEcho(head []byte) error {
-	f := fields{src: head}
-	tick := f.u64()
-	echo := int64(f.u64())
-	if !f.done() {
+	f := fields.NewReader(head)
+	tick := f.Uint64()
+	echo := f.Int64()
+	if !f.Done() {
 		return errMessage
 	}
 	c.peerTick.Store(int64(tick))

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+
+	"github.com/oncemq/oncemq/internal/base/fields"
 )
 
 // anyNode is the addressee of a hello that only asks which node listens (see probeSeed).
@@ -64,19 +66,19 @@ var errHandshake = errors.New("malformed handshake")
 // parseHello decodes a hello. It ignores trailing fields, so that a later version gets a version
 // mismatch instead of a framing error.
 func parseHello(head []byte) (h hello, err error) {
-	f := fields{src: head}
-	h.versionMin = f.u16()
-	h.versionMax = f.u16()
-	h.channel = channel(f.u8())
-	h.cluster = f.id()
-	h.from = NodeID(f.u32())
-	h.disk = f.id()
-	h.to = NodeID(f.u32())
-	h.process = f.u64()
+	f := fields.NewReader(head)
+	h.versionMin = f.Uint16()
+	h.versionMax = f.Uint16()
+	h.channel = channel(f.Uint8())
+	h.cluster = f.Uuid()
+	h.from = NodeID(f.Uint32())
+	h.disk = f.Uuid()
+	h.to = NodeID(f.Uint32())
+	h.process = f.Uint64()
 	if h.versionMax != versionWithoutIntroduction {
-		h.introduction = f.introduction()
+		h.introduction = readIntroduction(f)
 	}
-	if f.bad {
+	if !f.Ok() {
 		return hello{}, errHandshake
 	}
 	return h, nil
@@ -107,14 +109,14 @@ func (a accept) append(dst []byte) []byte {
 }
 
 func parseAccept(head []byte) (a accept, err error) {
-	f := fields{src: head}
-	a.version = f.u16()
-	a.cluster = f.id()
-	a.node = NodeID(f.u32())
-	a.disk = f.id()
-	a.process = f.u64()
-	a.introduction = f.introduction()
-	if f.bad {
+	f := fields.NewReader(head)
+	a.version = f.Uint16()
+	a.cluster = f.Uuid()
+	a.node = NodeID(f.Uint32())
+	a.disk = f.Uuid()
+	a.process = f.Uint64()
+	a.introduction = readIntroduction(f)
+	if !f.Ok() {
 		return accept{}, errHandshake
 	}
 	return a, nil
@@ -150,9 +152,9 @@ func (r *rejection) append(dst []byte) []byte {
 }
 
 func parseRejection(head []byte) *rejection {
-	f := fields{src: head}
-	code := rejectionCode(f.u8())
-	return &rejection{code, string(f.src[:min(len(f.src), rejectionTextMax)])}
+	f := fields.NewReader(head)
+	code := rejectionCode(f.Uint8())
+	return &rejection{code, string(f.Src[:min(len(f.Src), rejectionTextMax)])}
 }
 
 // parseFirstRejection returns the error for a rejection of a hello or query.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
@@ -72,8 +73,8 @@ func (c *connection) receive(f frame) error {
 }
 
 func (c *connection) receiveHeartbeats(head []byte) error {
-	for f := (fields{src: head}); len(f.src) > 0; {
-		m, err := parseHeartbeat(&f)
+	for f := fields.NewReader(head); len(f.Src) > 0; {
+		m, err := parseHeartbeat(f)
 		if err != nil {
 			return err
 		}
@@ -128,11 +129,11 @@ func (c *connection) beginSnapshot(head []byte) error {
 // receiveChunk appends a chunk to its snapshot, growing the buffer as data arrives, and delivers
 // the snapshot when it is complete.
 func (c *connection) receiveChunk(head, payload []byte) error {
-	f := fields{src: head}
-	number := f.u64()
-	at := f.u64()
+	f := fields.NewReader(head)
+	number := f.Uint64()
+	at := f.Uint64()
 	s := c.inbox.snapshots[number]
-	if !f.done() || s == nil || at != uint64(len(s.data)) || len(payload) == 0 ||
+	if !f.Done() || s == nil || at != uint64(len(s.data)) || len(payload) == 0 ||
 		len(s.data)+len(payload) > s.message.snapshotIn {
 		return fmt.Errorf("%w: number %d, %d bytes at %d", errSnapshot, number, len(payload), at)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 )
 
@@ -31,14 +32,14 @@ func (i introduction) append(dst []byte) []byte {
 	return append(dst, i.address...)
 }
 
-// introduction reads an introduction. The address must be printable ASCII, since it is logged,
+// readIntroduction reads an introduction. The address must be printable ASCII, since it is logged,
 // stored and dialed.
-func (f *fields) introduction() introduction {
-	i := introduction{requires: f.u16(), admitted: f.u32(), opened: Sequence(f.u64()), durable: Sequence(f.u64())}
-	address := f.span(int(f.u16()))
-	f.bad = f.bad || len(address) > AddressMax
+func readIntroduction(f *fields.Reader) introduction {
+	i := introduction{requires: f.Uint16(), admitted: f.Uint32(), opened: Sequence(f.Uint64()), durable: Sequence(f.Uint64())}
+	address := f.Span(int(f.Uint16()))
+	f.Require(len(address) <= AddressMax)
 	for _, b := range address {
-		f.bad = f.bad || b <= ' ' || b > '~'
+		f.Require(b > ' ' && b <= '~')
 	}
 	i.address = string(address)
 	return i

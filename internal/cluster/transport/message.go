@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
@@ -134,13 +135,13 @@ type received struct {
 // parseMessage decodes the output of appendMessage. Entry data aliases payload; head is not
 // retained.
 func parseMessage(head, payload []byte) (*received, error) {
-	f := fields{src: head}
-	r := &received{group: raftid.Group(f.u64())}
-	r.kind = pb.MessageType(f.u8())
-	flags := f.u8()
+	f := fields.NewReader(head)
+	r := &received{group: raftid.Group(f.Uint64())}
+	r.kind = pb.MessageType(f.Uint8())
+	flags := f.Uint8()
 	r.reject = flags&flagReject != 0
 	for i := range r.values {
-		r.values[i] = f.u64()
+		r.values[i] = f.Uint64()
 	}
 
 	// The fields of a pb.Message are pointers. Pointing into r saves an allocation for each.
@@ -158,20 +159,20 @@ func parseMessage(head, payload []byte) (*received, error) {
 	m.Vote = &v[7]
 
 	// The reader reuses the head for the next frame.
-	if context := f.span(int(f.u32())); len(context) > 0 {
+	if context := f.Span(int(f.Uint32())); len(context) > 0 {
 		m.Context = bytes.Clone(context)
 	}
 
 	if !peerMessageTypes[r.kind] || flags&^flagsKnown != 0 || (flags&flagSnapshot != 0) != (r.kind == pb.MsgSnap) {
 		return nil, fmt.Errorf("%w: type %d, flags %#x", errMessage, r.kind, flags)
 	}
-	if err := r.entries(&f, payload); err != nil {
+	if err := r.entries(f, payload); err != nil {
 		return nil, err
 	}
 	if r.kind == pb.MsgSnap {
-		r.snapshot(&f)
+		r.snapshot(f)
 	}
-	if !f.done() || r.snapshotIn < 0 || r.snapshotIn > snapshotMax {
+	if !f.Done() || r.snapshotIn < 0 || r.snapshotIn > snapshotMax {
 		return nil, fmt.Errorf("%w: %s of %d bytes", errMessage, r.kind, len(head))
 	}
 	return r, nil
@@ -184,21 +185,21 @@ type receivedEntry struct {
 	term, index uint64
 }
 
-func (r *received) entries(f *fields, payload []byte) error {
-	n := f.count(entryBytes)
+func (r *received) entries(f *fields.Reader, payload []byte) error {
+	n := f.Count(entryBytes)
 	if n > 0 {
 		all := make([]receivedEntry, n)
 		r.message.Entries = make([]*pb.Entry, n)
 		for i := range all {
 			e := &all[i]
-			e.kind = pb.EntryType(f.u8())
-			e.term = f.u64()
-			e.index = f.u64()
+			e.kind = pb.EntryType(f.Uint8())
+			e.term = f.Uint64()
+			e.index = f.Uint64()
 			e.entry.Type = &e.kind
 			e.entry.Term = &e.term
 			e.entry.Index = &e.index
 
-			size := int(f.u32())
+			size := int(f.Uint32())
 			if size > len(payload) || e.kind > pb.EntryConfChangeV2 {
 				return fmt.Errorf("%w: entry of type %d and %d bytes, %d bytes remain", errMessage, e.kind, size, len(payload))
 			}
@@ -216,18 +217,18 @@ func (r *received) entries(f *fields, payload []byte) error {
 	return nil
 }
 
-func (r *received) snapshot(f *fields) {
-	index := f.u64()
-	term := f.u64()
-	r.snapshotIn = int(min(f.u64(), snapshotMax+1))
+func (r *received) snapshot(f *fields.Reader) {
+	index := f.Uint64()
+	term := f.Uint64()
+	r.snapshotIn = int(min(f.Uint64(), snapshotMax+1))
 
-	leave := f.u8() != 0
+	leave := f.Uint8() != 0
 	members := &pb.ConfState{AutoLeave: &leave}
 	for _, ids := range [...]*[]uint64{&members.Voters, &members.Learners, &members.VotersOutgoing, &members.LearnersNext} {
-		if n := f.count(8); n > 0 {
+		if n := f.Count(8); n > 0 {
 			*ids = make([]uint64, n)
 			for i := range *ids {
-				(*ids)[i] = f.u64()
+				(*ids)[i] = f.Uint64()
 			}
 		}
 	}
@@ -264,9 +265,9 @@ func appendHeartbeat(dst []byte, group raftid.Group, m *pb.Message) []byte {
 }
 
 // parseHeartbeat decodes the next heartbeat of a frame's head.
-func parseHeartbeat(f *fields) (*received, error) {
-	r := &received{group: raftid.Group(f.u64()), kind: pb.MsgHeartbeat}
-	flags := f.u8()
+func parseHeartbeat(f *fields.Reader) (*received, error) {
+	r := &received{group: raftid.Group(f.Uint64()), kind: pb.MsgHeartbeat}
+	flags := f.Uint8()
 	if flags == heartbeatResponse {
 		r.kind = pb.MsgHeartbeatResp
 	}
@@ -279,12 +280,12 @@ func parseHeartbeat(f *fields) (*received, error) {
 	m.Term = &v[2]
 	m.Commit = &v[3]
 	for i := range 4 {
-		v[i] = f.u64()
+		v[i] = f.Uint64()
 	}
-	if context := f.span(int(f.u8())); len(context) > 0 {
+	if context := f.Span(int(f.Uint8())); len(context) > 0 {
 		m.Context = bytes.Clone(context)
 	}
-	if f.bad || flags > heartbeatResponse {
+	if !f.Ok() || flags > heartbeatResponse {
 		return nil, fmt.Errorf("%w: heartbeat with flags %#x", errMessage, flags)
 	}
 	return r, nil

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
@@ -108,13 +109,13 @@ func TestRoundTrip(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for src := (fields{src: f.head}); len(src.src) > 0; {
+			for src := fields.NewReader(f.head); len(src.Src) > 0; {
 				var r *received
 				if f.kind == kindHeartbeats {
-					r, err = parseHeartbeat(&src)
+					r, err = parseHeartbeat(src)
 				} else {
 					r, err = parseMessage(f.head, f.payload)
-					src.src = nil
+					src.Src = nil
 				}
 				if err != nil {
 					t.Fatal(err)
