@@ -96,8 +96,14 @@ func (n *Node) checkFinalize(ctx context.Context, version metadata.Version, with
 	}
 	for _, p := range peers {
 		node := p.ID
-		switch supported, err := n.Call(ctx, int32(node), peercall.CanFinalize, nil); {
-		case err == nil && peercall.DecodeVersion(supported) < version:
+		var supported metadata.Version
+		response, err := n.Call(ctx, int32(node), peercall.CanFinalize, nil)
+		if err == nil {
+			supported, err = peercall.DecodeVersion(response)
+		}
+
+		switch {
+		case err == nil && supported < version:
 			return nil, reject("node %d does not support cluster version %d; upgrade it first", node, version)
 		case err == nil:
 			ready = append(ready, node)

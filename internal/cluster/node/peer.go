@@ -198,9 +198,18 @@ func (n *Node) serve(ctx context.Context, from transport.NodeID, method uint8, b
 		return reclaim.ServeDeletedGroups(n.Topics(), body)
 	case peercall.CompareProducers:
 		return n.repair.comparer.Serve(body)
-	case peercall.Survey, peercall.CommitsBeyond, peercall.MetadataEnd, peercall.FaultyReplicas,
-		peercall.UnappliedKeys, peercall.AppliedKeys:
-		return n.serveSurvey(ctx, method, body)
+	case peercall.Survey:
+		return peercall.Answer(ctx, body, n.surveyReplicas)
+	case peercall.CommitsBeyond:
+		return peercall.Answer(ctx, body, n.commitsBeyond)
+	case peercall.MetadataEnd:
+		return peercall.Answer(ctx, body, n.serveMetadataEnd)
+	case peercall.FaultyReplicas:
+		return peercall.Answer(ctx, body, n.faultyReplicas)
+	case peercall.UnappliedKeys:
+		return peercall.Answer(ctx, body, n.unappliedKeys)
+	case peercall.AppliedKeys:
+		return peercall.Answer(ctx, body, n.appliedKeys)
 	case peercall.ReplicaSizes:
 		return n.serveReplicaSizes(), nil
 	case peercall.Transfer:

@@ -99,7 +99,11 @@ func (n *Node) peerCalled(ctx context.Context, from transport.NodeID, method uin
 	case peercall.CanFinalize:
 		return peercall.EncodeVersion(metadata.VersionMax), nil
 	case peercall.Finalize:
-		return nil, n.finalizeIdentity(peercall.DecodeVersion(body))
+		version, err := peercall.DecodeVersion(body)
+		if err != nil {
+			return nil, err
+		}
+		return nil, n.finalizeIdentity(version)
 	}
 
 	if !n.metadataOpen.Load() { // starting or shutting down

@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -21,39 +20,11 @@ import (
 
 var errReplicaNotOpen = errors.New("replica is offline")
 
-// serveSurvey serves the calls that ask what the replicas of this node have stored.
-func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]byte, error) {
-	var request survey.Request
-	var commits survey.CommitsRequest
-	var unappliedKeys survey.UnappliedKeysRequest
-	var appliedKeys survey.AppliedKeysRequest
-	var applied raftid.Index
-	var response any
-	var err error
-	switch {
-	case method == peercall.MetadataEnd:
-		response, err = n.serveMetadataEnd(body)
-	case method == peercall.Survey && json.Unmarshal(body, &request) == nil && len(request.Partitions) <= survey.PartitionsMax:
-		response, err = n.surveyReplicas(ctx, request)
-	case method == peercall.CommitsBeyond && json.Unmarshal(body, &commits) == nil:
-		response, err = n.commitsBeyond(ctx, commits)
-	case method == peercall.FaultyReplicas && json.Unmarshal(body, &applied) == nil:
-		response, err = n.faultyReplicas(ctx, applied)
-	case method == peercall.UnappliedKeys && json.Unmarshal(body, &unappliedKeys) == nil:
-		response, err = n.unappliedKeys(ctx, unappliedKeys)
-	case method == peercall.AppliedKeys && json.Unmarshal(body, &appliedKeys) == nil && len(appliedKeys.Keys) <= survey.KeysMax:
-		response, err = n.appliedKeys(ctx, appliedKeys)
-	default:
-		err = peercall.ErrMalformed
-	}
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(response)
-}
-
 // surveyReplicas returns a row for each partition of the request.
 func (n *Node) surveyReplicas(ctx context.Context, request survey.Request) ([]survey.Replica, error) {
+	if len(request.Partitions) > survey.PartitionsMax {
+		return nil, peercall.ErrMalformed
+	}
 	if err := n.metadata.WaitApplied(ctx, request.Applied); err != nil {
 		return nil, err
 	}
@@ -107,6 +78,9 @@ func (n *Node) unappliedKeys(ctx context.Context, request survey.UnappliedKeysRe
 
 // appliedKeys serves peercall.AppliedKeys.
 func (n *Node) appliedKeys(ctx context.Context, request survey.AppliedKeysRequest) ([]batch.Offset, error) {
+	if len(request.Keys) > survey.KeysMax {
+		return nil, peercall.ErrMalformed
+	}
 	r, open := n.Partition(request.Topic, request.Partition)
 	if !open {
 		return nil, errReplicaNotOpen

@@ -253,10 +253,9 @@ func (n *Node) serveOrder() ([]byte, error) {
 }
 
 // serveMetadataEnd serves peercall.MetadataEnd while the metadata group is open.
-func (n *Node) serveMetadataEnd(request []byte) (datadir.LogEnd, error) {
+func (n *Node) serveMetadataEnd(_ context.Context, from int32) (datadir.LogEnd, error) {
 	end, err := datadir.EndOfLog(n.metadata.Segments())
-	var from int32
-	if err == nil && json.Unmarshal(request, &from) == nil && from != 0 && n.dir.ReferredBy(end) == 0 {
+	if err == nil && from != 0 && n.dir.ReferredBy(end) == 0 {
 		err = n.dir.WriteReferral(end, from)
 	}
 	return end, err

@@ -22,7 +22,7 @@ import (
 // reused: 1 is retired.
 const (
 	// ReadIndex asks the metadata leader for its commit index. The request is the asking node as
-	// u32, or empty from older releases. The response to this and to ProposeOnce is JSON; see
+	// u32. The response to this and to ProposeOnce is JSON; see
 	// package metaclient.
 	ReadIndex = 2
 	// Transfer asks a leader to transfer a partition's leadership. The request is the Raft
@@ -105,12 +105,12 @@ func RelayRequest(target transport.NodeID, method uint8, body []byte) []byte {
 // EncodeVersion encodes a cluster version as u16.
 func EncodeVersion(v metadata.Version) []byte { return binary.BigEndian.AppendUint16(nil, uint16(v)) }
 
-// DecodeVersion reverses EncodeVersion. It returns 0 for too few bytes.
-func DecodeVersion(b []byte) metadata.Version {
+// DecodeVersion reverses EncodeVersion.
+func DecodeVersion(b []byte) (metadata.Version, error) {
 	if len(b) < 2 {
-		return 0
+		return 0, ErrMalformed
 	}
-	return metadata.Version(binary.BigEndian.Uint16(b))
+	return metadata.Version(binary.BigEndian.Uint16(b)), nil
 }
 
 // Report is what only one node knows of the cluster's status, and the response to a
@@ -152,4 +152,18 @@ func Ask[Response any](ctx context.Context, c Caller, node int32, method uint8, 
 		err = json.Unmarshal(body, &response)
 	}
 	return response, err
+}
+
+// Answer serves a method that Ask calls.
+func Answer[Q, R any](ctx context.Context, body []byte, serve func(context.Context, Q) (R, error)) ([]byte, error) {
+	var request Q
+	if json.Unmarshal(body, &request) != nil {
+		return nil, ErrMalformed
+	}
+
+	response, err := serve(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(response)
 }
