@@ -3,8 +3,8 @@
 //
 // The wire format is a zero byte, a schema ID of four bytes, and a payload in Avro, Protobuf or
 // JSON. The ID may instead be a GUID, and may be in a header. Schemas are resolved as Confluent's
-// Java deserializers resolve them. Libraries parse and link the schemas. This package reads and
-// writes the payloads itself, and each reader and writer says why.
+// Java deserializers resolve them. Libraries parse the schemas. This package links those of
+// Protobuf, and reads and writes the payloads itself. Each of these parts says why.
 //
 // Invariants:
 //

@@ -11,8 +11,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"google.golang.org/protobuf/reflect/protoreflect"
-
 	"github.com/oncemq/oncemq/internal/base/panics"
 )
 
@@ -37,8 +35,8 @@ type Encoder struct {
 
 	decoder *Decoder
 	schema  *schema
-	message protoreflect.MessageDescriptor // nil for Avro
-	prefix  []byte                         // nil if the payload stands alone
+	message *protoType // nil for Avro
+	prefix  []byte     // nil if the payload stands alone
 }
 
 // NewEncoder fetches a subject's schema, without a cache. Its error wraps ErrUnknownSchema if the
@@ -88,7 +86,7 @@ func (file *File) NewEncoder(schemaID *int32, guard *panics.Guard) (*Encoder, er
 		if e.message == nil {
 			return nil, ErrNoMessage
 		}
-		message = string(e.message.FullName())
+		message = e.message.fullName()
 	}
 
 	if schemaID == nil {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bufbuild/protocompile"
 	"github.com/twmb/avro"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -167,8 +168,14 @@ func TestProtobufEncodingEqualsTheLibrarys(t *testing.T) {
 		`edition = "2023"; option features = {message_encoding:DELIMITED, enum_type:OPEN}; message M { M a = 1; int32 b = 2; map<string, M> c = 3;
 			repeated int32 d = 4 [features.repeated_field_encoding = EXPANDED]; }`: {`{"a":{"b":0},"c":{"x":{}},"d":[1,2]}`},
 	} {
+		resolver := &protocompile.SourceResolver{Accessor: protocompile.SourceAccessorFromMap(map[string]string{"m.proto": schema})}
+		files, err := (&protocompile.Compiler{Resolver: protocompile.WithStandardImports(resolver)}).Compile(t.Context(), "m.proto")
+		if err != nil {
+			t.Fatal(err)
+		}
+
 		for _, text := range texts {
-			m := dynamicpb.NewMessage(compile(t, schema).Messages().Get(0))
+			m := dynamicpb.NewMessage(files[0].Messages().Get(0))
 			if err := protojson.Unmarshal([]byte(text), m); err != nil {
 				t.Fatal(err)
 			}
@@ -189,17 +196,6 @@ func TestProtobufEncodingEqualsTheLibrarys(t *testing.T) {
 	}
 }
 
-// A resent record must have the same bytes. proto.Marshal would write b before a, and y before z.
-func TestProtobufEncodingKeepsTheOrderOfOneofsAndMaps(t *testing.T) {
-	schema := proto3("oneof o { int32 a = 1; } int32 b = 2; map<string, int32> m = 3;")
-	_, got, err := encodeWith(t, "PROTOBUF", schema, `{"m":{"z":1,"y":2},"b":2,"a":1}`)
-
-	want := varint(1, 1) + varint(2, 2) + delimited(3, delimited(1, "z"), varint(2, 1)) + delimited(3, delimited(1, "y"), varint(2, 2))
-	if err != nil || string(got[headerBytes:]) != first+want {
-		t.Errorf("got %x and the error %v, want the payload %x", got, err, want)
-	}
-}
-
 func TestEncodeProtobuf(t *testing.T) {
 	const closed = `message M { required E a = 1; enum E { X = 1; } }`
 	const wrapped = `syntax = "proto3"; import "confluent/type/decimal.proto"; import "google/protobuf/any.proto";
@@ -213,6 +209,7 @@ func TestEncodeProtobuf(t *testing.T) {
 		{"null in a list", proto3("repeated string a = 1;"), `{"a":[null]}`, "error: got null, want a string"},
 		{"required", closed, `{"a":null}`, `error: required field "a"`},
 		{"closed enum", closed, `{"a":2}`, "error: want a value of the enum M.E"},
+		{"undefined type", proto3("Other a = 1;"), `{"a":{}}`, "error: lacks a reference"},
 		{"no object", proto3(""), `[]`, "error: want a message"},
 		{"decimal and any", wrapped, `{"a":-40.00,"b":{"type_url":"x/M","value":{"a":1,"b":{"type_url":"x/Other","value":"AQ=="}}}}`, ""},
 	})
@@ -319,4 +316,15 @@ func FuzzEncode(f *testing.F) {
 			t.Errorf("%s is encoded as %x, which does not decode: %v", text, encoded, err)
 		}
 	})
+}
+
+// A resent record must have the same bytes. proto.Marshal would write b before a, and y before z.
+func TestProtobufEncodingKeepsTheOrderOfOneofsAndMaps(t *testing.T) {
+	schema := proto3("oneof o { int32 a = 1; } int32 b = 2; map<string, int32> m = 3;")
+	_, got, err := encodeWith(t, "PROTOBUF", schema, `{"m":{"z":1,"y":2},"b":2,"a":1}`)
+
+	want := varint(1, 1) + varint(2, 2) + delimited(3, delimited(1, "z"), varint(2, 1)) + delimited(3, delimited(1, "y"), varint(2, 2))
+	if err != nil || string(got[headerBytes:]) != first+want {
+		t.Errorf("got %x and the error %v, want the payload %x", got, err, want)
+	}
 }

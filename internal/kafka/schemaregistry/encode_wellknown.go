@@ -6,15 +6,15 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
 // wellKnown appends a message that has a JSON form of its own, and reports whether it did. It
 // rewrites that form as the message's fields, so nothing here relies on what the schema declares.
-func (w *protobufWriter) wellKnown(out []byte, m protoreflect.MessageDescriptor, v value) (_ []byte, handled bool, err error) {
-	name, ok := wellKnownName(m)
-	if !ok {
+func (w *protobufWriter) wellKnown(out []byte, m *protoType, v value) (_ []byte, handled bool, err error) {
+	name := m.name
+	if name == "Decimal" && m.in("confluent", "type") {
+		name = "confluent.type.Decimal"
+	} else if !m.in("google", "protobuf") {
 		return nil, false, nil
 	}
 
@@ -24,7 +24,7 @@ func (w *protobufWriter) wellKnown(out []byte, m protoreflect.MessageDescriptor,
 		fields, err = w.timestamp(v)
 	case "Duration":
 		fields, err = w.duration(v)
-	case decimalName:
+	case "confluent.type.Decimal":
 		fields, err = w.decimal(v)
 	case "Any":
 		fields, err = w.any(v)
@@ -32,10 +32,10 @@ func (w *protobufWriter) wellKnown(out []byte, m protoreflect.MessageDescriptor,
 		fields = []value{named(valueFields[v.kind], v)}
 	case "Struct", "ListValue", "FieldMask", "BoolValue", "BytesValue", "DoubleValue", "FloatValue",
 		"Int32Value", "Int64Value", "StringValue", "UInt32Value", "UInt64Value":
-		if m.Fields().Len() != 1 {
+		if len(m.fields) != 1 {
 			return nil, false, nil
 		}
-		fields = []value{named(string(m.Fields().Get(0).Name()), v)}
+		fields = []value{named(m.fields[0].name, v)}
 	default:
 		return nil, false, nil
 	}
@@ -113,8 +113,8 @@ func (w *protobufWriter) any(v value) ([]value, error) {
 		return nil, w.mismatch(v, `{"type_url": "...", "value": ...}`)
 	}
 
-	m := w.schema.find(url.text[strings.LastIndexByte(url.text, '/')+1:])
-	if m == nil {
+	m := w.schema.types.find(url.text[strings.LastIndexByte(url.text, '/')+1:])
+	if m == nil || m.byNumber == nil {
 		return v.items, nil
 	}
 

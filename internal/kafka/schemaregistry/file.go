@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"google.golang.org/protobuf/reflect/protoreflect"
-
 	"github.com/oncemq/oncemq/internal/base/panics"
 )
 
@@ -43,7 +41,7 @@ type File struct {
 
 	*schema
 	prefix  Prefix
-	message protoreflect.MessageDescriptor // the one that the user has chosen, or nil
+	message *protoType // the one that the user has chosen, or nil
 }
 
 // WithFiles returns a Decoder that uses the files that are not nil, and otherwise the registry,
@@ -110,15 +108,15 @@ func (d *Decoder) decodeFrameWithFile(file *File, f frame) (*Decoded, error) {
 }
 
 // defaultMessage returns the Protobuf message that the user has chosen, or the only one, or nil.
-func (file *File) defaultMessage() protoreflect.MessageDescriptor {
-	if file.message == nil && file.protobuf.messages.Len() == 1 {
-		return file.protobuf.messages.Get(0)
+func (file *File) defaultMessage() *protoType {
+	if file.message == nil && len(file.protobuf.messages) == 1 {
+		return file.protobuf.messages[0]
 	}
 	return file.message
 }
 
 // messageOf returns the type of a Protobuf payload, and the payload without message indexes.
-func (file *File) messageOf(f frame) (message protoreflect.MessageDescriptor, payload []byte, err error) {
+func (file *File) messageOf(f frame) (message *protoType, payload []byte, err error) {
 	s := file.protobuf
 	switch {
 	case f.err != nil: // Apicurio's serializer may put the message's name before the payload
@@ -135,7 +133,7 @@ func (file *File) messageOf(f frame) (message protoreflect.MessageDescriptor, pa
 	}
 
 	if err == nil && file.message != nil && message != file.message {
-		return nil, nil, fmt.Errorf("its message indexes name %.100s, not %.100s", message.Name(), file.message.Name())
+		return nil, nil, fmt.Errorf("its message indexes name %.100s, not %.100s", message.name, file.message.name)
 	}
 	return message, payload, err
 }

@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/textfile"
@@ -156,22 +159,36 @@ func (l *fileLoader) loadProtobuf(file *File, text string) (err error) {
 	if err := l.addProtobuf(l.Path, source{name: filepath.Base(l.Path), text: text}, nil); err != nil {
 		return err
 	}
+	if file.schema, err = parse("PROTOBUF", l.sources, l.limits); err != nil {
+		return err
+	}
 
 	// A missing import matters only if a field needs it. Many imports only declare options.
-	file.schema, err = parse("PROTOBUF", l.sources, l.limits)
-	switch {
-	case err != nil && len(l.missing) > 0:
-		return fmt.Errorf("%w, and these imports were not found: %.300q", err, l.missing)
-	case err != nil:
-		return err
-	case file.protobuf.messages.Len() == 0:
-		return errors.New("the file has no message")
-	case l.Message != "":
-		file.message, err = file.protobuf.resolve(l.Message)
-	case file.prefix == PrefixNone && file.defaultMessage() == nil:
-		return ErrNoMessage
+	s := file.protobuf
+	if f := s.types.undefinedField(); f != nil && len(l.missing) > 0 {
+		return fmt.Errorf("type %.100q is not defined, and these imports were not found: %.300q", f.typeName, l.missing)
+	} else if f != nil {
+		return fmt.Errorf("type %.100q is not defined", f.typeName)
 	}
-	return err
+	if len(s.messages) == 0 {
+		return errors.New("the file has no message")
+	}
+
+	if l.Message == "" {
+		if file.prefix == PrefixNone && len(s.messages) > 1 {
+			return ErrNoMessage
+		}
+		return nil
+	}
+	file.message = s.messages[0].parent.resolve(l.Message)
+	if file.message == nil || file.message.kind != protoreflect.MessageKind {
+		var names []string
+		for _, m := range s.messages {
+			names = append(names, m.name)
+		}
+		return fmt.Errorf("message %.100q is not in the file, which has %.300s", l.Message, strings.Join(names, ", "))
+	}
+	return nil
 }
 
 // addProtobuf adds a file after its imports. It looks for those where its importers do, then beside
@@ -181,18 +198,18 @@ func (l *fileLoader) addProtobuf(path string, from source, inherited []string) e
 	if len(l.seen) > 1+referencesMax {
 		return fmt.Errorf("more than %d imports", referencesMax)
 	}
-	parsed, err := (&protoParser{elementsMax: l.limits.protoElements}).parse(from)
+	parsed, err := (&protobufSchema{elementsMax: l.limits.protoElements}).parseFile(from)
 	if err != nil {
 		return fmt.Errorf("invalid protobuf schema: %.300s", err.Error())
 	}
 
 	dir := filepath.Dir(path)
 	roots := append(slices.Clone(inherited), dir)
-	packageDir := filepath.FromSlash("/" + strings.ReplaceAll(parsed.FileDescriptorProto().GetPackage(), ".", "/"))
+	packageDir := filepath.FromSlash("/" + strings.ReplaceAll(parsed.GetPackage(), ".", "/"))
 	if root, ok := strings.CutSuffix(dir, packageDir); ok {
 		roots = append(roots, root+string(filepath.Separator))
 	}
-	for _, name := range parsed.FileDescriptorProto().Dependency {
+	for _, name := range parsed.Dependency {
 		if err := l.addImport(name, roots); err != nil {
 			return err
 		}
@@ -217,8 +234,24 @@ func (l *fileLoader) addImport(name string, roots []string) error {
 		}
 	}
 
-	if !isBuiltin(name) && !slices.Contains(l.missing, name) {
+	builtin := strings.HasPrefix(name, "google/protobuf/") || strings.HasPrefix(name, "google/type/") || strings.HasPrefix(name, "confluent/")
+	if !builtin && !slices.Contains(l.missing, name) {
 		l.missing = append(l.missing, name)
+	}
+	return nil
+}
+
+// undefinedField returns a field within t whose type is not defined, or nil.
+func (t *protoType) undefinedField() *protoField {
+	for _, f := range t.fields {
+		if f.kind == 0 {
+			return f
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(t.members)) {
+		if f := t.members[name].undefinedField(); f != nil {
+			return f
+		}
 	}
 	return nil
 }

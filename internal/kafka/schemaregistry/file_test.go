@@ -210,7 +210,7 @@ func TestInvalidFiles(t *testing.T) {
 		{FileConfig{}, "message {", "s.proto:1:9"},
 		{FileConfig{}, `syntax = "proto3";`, "no message"},
 		{FileConfig{}, proto3("X x = 1;", "x.proto"), `imports were not found: ["x.proto"]`},
-		{FileConfig{}, proto3("X x = 1;"), "s.proto:1:30: field M.x: unknown type X"},
+		{FileConfig{}, proto3("X x = 1;"), `type "X" is not defined`},
 		{FileConfig{}, proto3("") + strings.Repeat(" ", schemaBytesMax), "above the limit"},
 		{FileConfig{}, "\xff\xfem\x00e", "line 1: invalid UTF-16"},
 		{FileConfig{}, "\n// K\xf6ln\n" + two, "line 2: invalid UTF-8"},

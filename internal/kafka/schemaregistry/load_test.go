@@ -2,8 +2,6 @@ package schemaregistry
 
 import (
 	"errors"
-	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/fakeregistry"
@@ -62,29 +60,6 @@ func TestProtobufReferences(t *testing.T) {
 
 	id = registry.Register("s", referring("PROTOBUF", `syntax = "proto3"; import public "a.proto";`, v1))
 	checkDecode(t, "only a public import", d, fakeregistry.Frame(id, []byte(first)), `{"old":0}`)
-
-	// The built-in package also has Money, which must not be declared twice.
-	registry.Register("money", referring("PROTOBUF", `syntax = "proto3"; package google.type; message Money { int64 units = 2; }`))
-	text := proto3("google.type.Money m = 1; google.type.Date d = 2;", "google/type/money.proto", "google/type/date.proto",
-		"google/protobuf/api.proto", "google/protobuf/type.proto", "google/protobuf/timestamp.proto")
-	id = registry.Register("s", referring("PROTOBUF", text, fakeregistry.Reference{Name: "google/type/money.proto", Subject: "money", Version: 1}))
-	checkDecode(t, "built-in file as a reference", d, fakeregistry.Frame(id, []byte(first)), `{"m":null,"d":null}`)
-}
-
-func TestLinkingTakesLimitedSteps(t *testing.T) {
-	var sources []source
-	for i := range referencesMax {
-		sources = append(sources, source{text: fmt.Sprintf("message T%d {}", i)})
-	}
-	var fields strings.Builder
-	for i := range 1000 {
-		fmt.Fprintf(&fields, "optional T99 f%d = %[1]d;", i+1)
-	}
-	root := source{text: "package a" + strings.Repeat(".a", 90) + "; message M {" + fields.String() + "}"}
-
-	if _, err := parseProtobuf(append(sources, root), protoElementsMax); !strings.Contains(fmt.Sprint(err), "too many steps") {
-		t.Errorf("got the error %v, want one about too many steps", err)
-	}
 }
 
 func TestLoadVersion(t *testing.T) {

@@ -2,6 +2,7 @@ package schemaregistry
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -61,10 +62,55 @@ func (s *protobufSchema) decode(payload []byte, l *limits) ([]byte, error) {
 	return s.decodeMessage(message, data, l)
 }
 
-func (s *protobufSchema) decodeMessage(message protoreflect.MessageDescriptor, data []byte, l *limits) ([]byte, error) {
+func (s *protobufSchema) decodeMessage(message *protoType, data []byte, l *limits) ([]byte, error) {
 	r := protobufReader{writer: newWriter(data, l), schema: s, limits: l}
 	r.message(message, data)
 	return r.result()
+}
+
+var errInvalidIndexes = errors.New("invalid message indexes")
+
+// cutIndexes reads the message indexes, which are the path to the payload's type in the file. An
+// empty path stands for the first message.
+func (s *protobufSchema) cutIndexes(data []byte) (message *protoType, rest []byte, _ error) {
+	count, size := binary.Varint(data)
+	if size <= 0 || count < 0 {
+		return nil, nil, errInvalidIndexes
+	}
+	data, candidates := data[size:], s.messages
+	for range max(count, 1) {
+		var index int64
+		if count > 0 {
+			if index, size = binary.Varint(data); size <= 0 {
+				return nil, nil, errInvalidIndexes
+			}
+			data = data[size:]
+		}
+		if message = messageAt(candidates, index); message == nil {
+			return nil, nil, fmt.Errorf("message index %d is not in the schema", index)
+		}
+		candidates = message.messages
+	}
+	return message, data, nil
+}
+
+// messageAt returns a message by its index, or nil. Confluent's Java serializer counts the messages
+// in the schema's text. Others also count the implicit entry types of maps, which is assumed if the
+// index has no other meaning.
+func messageAt(messages []*protoType, index int64) *protoType {
+	if index < 0 || index >= int64(len(messages)) {
+		return nil
+	}
+	left := index
+	for _, m := range messages {
+		if !m.mapEntry {
+			if left == 0 {
+				return m
+			}
+			left--
+		}
+	}
+	return messages[index]
 }
 
 // split returns the fields of a message, or nil after an error.
@@ -118,26 +164,26 @@ func consumeValue(number protowire.Number, wireType protowire.Type, data []byte)
 	return data[:max(size, 0)], size
 }
 
-func (r *protobufReader) message(m protoreflect.MessageDescriptor, data []byte) {
+func (r *protobufReader) message(m *protoType, data []byte) {
 	fields := r.split(data)
 	if r.wellKnown(m, fields) {
 		return
 	}
 	r.open('{')
-	declared, chosen := m.Fields(), choose(m, fields)
-	for i := 0; i < declared.Len() && r.ok(); i++ {
-		f := declared.Get(i)
-		if oneof := f.ContainingOneof(); oneof != nil && !oneof.IsSynthetic() && chosen[oneof.Index()].number != f.Number() {
+	chosen := choose(m, fields)
+	for i := 0; i < len(m.fields) && r.ok(); i++ {
+		f := m.fields[i]
+		if f.oneof != 0 && chosen[f.oneof].number != f.number {
 			r.limit-- // writes nothing, but is work
 			continue
 		}
-		r.key(string(f.Name()))
-		r.field(f, fields.of(f.Number()))
+		r.key(f.name)
+		r.field(f, fields.of(f.number))
 	}
 	for len(fields) > 0 && r.ok() {
 		same := fields.of(fields[0].number)
 		fields = fields[len(same):]
-		if declared.ByNumber(same[0].number) == nil {
+		if m.byNumber[same[0].number] == nil {
 			r.unknown(same)
 		}
 	}
@@ -145,12 +191,11 @@ func (r *protobufReader) message(m protoreflect.MessageDescriptor, data []byte) 
 }
 
 // choose returns the member of each oneof that is set, which is the last one on the wire.
-func choose(m protoreflect.MessageDescriptor, fields wireFields) map[int]wireField {
-	chosen := make(map[int]wireField)
+func choose(m *protoType, fields wireFields) map[int32]wireField {
+	chosen := make(map[int32]wireField)
 	for _, w := range fields {
-		f := m.Fields().ByNumber(w.number)
-		if f != nil && f.ContainingOneof() != nil && w.position >= chosen[f.ContainingOneof().Index()].position {
-			chosen[f.ContainingOneof().Index()] = w
+		if f := m.byNumber[w.number]; f != nil && f.oneof != 0 && w.position >= chosen[f.oneof].position {
+			chosen[f.oneof] = w
 		}
 	}
 	return chosen
@@ -172,59 +217,43 @@ func (r *protobufReader) unknown(values wireFields) {
 }
 
 // field writes the value of a field from all its occurrences.
-func (r *protobufReader) field(f protoreflect.FieldDescriptor, values wireFields) {
-	switch absent := len(values) == 0 && f.Cardinality() != protoreflect.Repeated; {
-	case absent && f.HasDefault():
-		r.declaredDefault(f)
-	case absent && f.HasPresence():
+func (r *protobufReader) field(f *protoField, values wireFields) {
+	switch absent := len(values) == 0 && !f.list; {
+	case absent && f.defaultData != nil:
+		r.scalar(f, f.defaultData)
+	case absent && (f.presence || f.kind == 0):
 		r.raw("null")
 	default:
 		r.value(f, values)
 	}
 }
 
-// declaredDefault writes the value of a field's [default = ...].
-func (r *protobufReader) declaredDefault(f protoreflect.FieldDescriptor) {
-	switch v := f.Default().Interface().(type) {
-	case string:
-		r.string([]byte(v))
-	case []byte:
-		r.bytes(v)
-	case float32:
-		r.float(float64(v), 32)
-	case float64:
-		r.float(v, 64)
-	case protoreflect.EnumNumber:
-		r.enum(f.Enum(), v)
-	default: // an integer or a boolean
-		r.out = fmt.Append(r.out, v)
-	}
-}
-
 // value is like field, but writes the type's default if the field is absent.
-func (r *protobufReader) value(f protoreflect.FieldDescriptor, values wireFields) {
+func (r *protobufReader) value(f *protoField, values wireFields) {
 	switch {
 	case !r.check(f, values):
-	case isMap(f):
-		r.entries(f.Message().Fields(), values)
-	case f.IsList():
+	case f.isMap:
+		r.entries(f.message.fields, values)
+	case f.list:
 		r.list(f, values)
-	case f.Message() != nil:
-		r.message(f.Message(), r.merge(values))
+	case f.message != nil:
+		r.message(f.message, r.merge(values))
 	default:
 		r.scalar(f, values.last())
 	}
 }
 
 // check reports whether the values have the wire type of the field, and there is no earlier error.
-func (r *protobufReader) check(f protoreflect.FieldDescriptor, values wireFields) bool {
+func (r *protobufReader) check(f *protoField, values wireFields) bool {
 	for _, v := range values {
 		switch {
-		case v.wireType == wireTypeOf(f.Kind()):
-		case v.wireType == protowire.BytesType && f.IsList(): // packed
-		case v.wireType == protowire.StartGroupType && f.Message() != nil:
+		case f.kind == 0:
+			r.fail(fmt.Errorf("type %.100q is not defined; the schema lacks a reference", f.typeName))
+		case v.wireType == wireTypeOf(f.kind):
+		case v.wireType == protowire.BytesType && f.list: // packed
+		case v.wireType == protowire.StartGroupType && f.message != nil:
 		default:
-			r.fail(fmt.Errorf("field %.100q has the wrong wire type", f.Name()))
+			r.fail(fmt.Errorf("field %.100q has the wrong wire type", f.name))
 		}
 		if r.err != nil {
 			break
@@ -247,20 +276,20 @@ func (r *protobufReader) merge(values wireFields) (data []byte) {
 	return data
 }
 
-func (r *protobufReader) list(f protoreflect.FieldDescriptor, values wireFields) {
+func (r *protobufReader) list(f *protoField, values wireFields) {
 	r.open('[')
-	wireType := wireTypeOf(f.Kind())
+	wireType := wireTypeOf(f.kind)
 	for i := 0; i < len(values) && r.ok(); i++ {
 		switch data := values[i].data; {
-		case f.Message() != nil:
+		case f.message != nil:
 			r.next()
-			r.message(f.Message(), data)
+			r.message(f.message, data)
 		case wireType == protowire.BytesType:
 			r.next()
 			r.scalar(f, data)
 		default: // one number, or many if they are packed
 			for len(data) > 0 && r.ok() {
-				element, size := consumeValue(f.Number(), wireType, data)
+				element, size := consumeValue(f.number, wireType, data)
 				if size < 0 {
 					r.fail(errTruncated)
 					return
@@ -276,25 +305,25 @@ func (r *protobufReader) list(f protoreflect.FieldDescriptor, values wireFields)
 
 // entries writes a map in the order of the wire. It keeps a repeated key, since the last one counts
 // in JSON as in Protobuf.
-func (r *protobufReader) entries(declared protoreflect.FieldDescriptors, values wireFields) {
+func (r *protobufReader) entries(declared []*protoField, values wireFields) {
 	r.open('{')
 	for i := 0; i < len(values) && r.ok(); i++ {
 		entry := r.split(values[i].data)
 		r.next()
 		start := len(r.out)
-		r.value(declared.Get(0), entry.of(1))
+		r.value(declared[0], entry.of(1))
 		if r.ok() && r.out[start] != '"' {
 			r.out = append(slices.Insert(r.out, start, '"'), '"')
 		}
 		r.raw(":")
-		r.value(declared.Get(1), entry.of(2))
+		r.value(declared[1], entry.of(2))
 	}
 	r.close('}')
 }
 
 // scalar writes a value that is not a message. Nil data stands for the type's default.
-func (r *protobufReader) scalar(f protoreflect.FieldDescriptor, data []byte) {
-	switch n := bitsOf(wireTypeOf(f.Kind()), data); f.Kind() {
+func (r *protobufReader) scalar(f *protoField, data []byte) {
+	switch n := bitsOf(wireTypeOf(f.kind), data); f.kind {
 	case protoreflect.StringKind:
 		r.string(data)
 	case protoreflect.BytesKind:
@@ -318,25 +347,21 @@ func (r *protobufReader) scalar(f protoreflect.FieldDescriptor, data []byte) {
 	case protoreflect.DoubleKind:
 		r.float(math.Float64frombits(n), 64)
 	case protoreflect.EnumKind:
-		r.enum(f.Enum(), protoreflect.EnumNumber(n))
-	}
-}
-
-// enum writes the first name of a number, or the number if it has none.
-func (r *protobufReader) enum(enum protoreflect.EnumDescriptor, n protoreflect.EnumNumber) {
-	switch v := enum.Values().ByNumber(n); {
-	case enum.FullName() == nullValueName:
+		if f.enum.name == "NullValue" && f.enum.in("google", "protobuf") {
+			r.raw("null")
+		} else if name, ok := f.enum.values[int32(n)]; ok {
+			r.string([]byte(name))
+		} else {
+			r.int(int64(int32(n)))
+		}
+	default: // the absent value of a map entry, whose type is not defined
 		r.raw("null")
-	case v != nil:
-		r.string([]byte(v.Name()))
-	default:
-		r.int(int64(n))
 	}
 }
 
 func wireTypeOf(kind protoreflect.Kind) protowire.Type {
 	switch kind {
-	case protoreflect.StringKind, protoreflect.BytesKind, protoreflect.MessageKind, protoreflect.GroupKind:
+	case protoreflect.StringKind, protoreflect.BytesKind, protoreflect.MessageKind:
 		return protowire.BytesType
 	case protoreflect.Fixed32Kind, protoreflect.Sfixed32Kind, protoreflect.FloatKind:
 		return protowire.Fixed32Type

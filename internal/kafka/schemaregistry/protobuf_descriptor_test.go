@@ -5,26 +5,56 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bufbuild/protocompile"
-	"github.com/bufbuild/protocompile/protoutil"
+	"github.com/bufbuild/protocompile/linker"
+	"github.com/bufbuild/protocompile/options"
+	"github.com/bufbuild/protocompile/parser"
+	"github.com/bufbuild/protocompile/reporter"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	_ "google.golang.org/protobuf/types/known/apipb"
+	_ "google.golang.org/protobuf/types/known/durationpb"
+	_ "google.golang.org/protobuf/types/known/emptypb"
+	_ "google.golang.org/protobuf/types/known/fieldmaskpb"
+	_ "google.golang.org/protobuf/types/known/structpb"
+	_ "google.golang.org/protobuf/types/known/timestamppb"
+	_ "google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-func compile(t testing.TB, text string) protoreflect.FileDescriptor {
+func compile(t *testing.T, text string) linker.Result {
 	t.Helper()
-	resolver := &protocompile.SourceResolver{Accessor: protocompile.SourceAccessorFromMap(map[string]string{"m.proto": text})}
-	files, err := (&protocompile.Compiler{Resolver: protocompile.WithStandardImports(resolver)}).Compile(t.Context(), "m.proto")
-	if err != nil {
-		t.Fatal(err)
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
-	return files[0]
+	handler := reporter.NewHandler(nil)
+	tree, err := parser.Parse("s.proto", strings.NewReader(text), handler)
+	check(err)
+	parsed, err := parser.ResultFromAST(tree, true, handler)
+	check(err)
+
+	var imports linker.Files
+	for _, path := range parsed.FileDescriptorProto().Dependency {
+		known, err := protoregistry.GlobalFiles.FindFileByPath(path)
+		check(err)
+		file, err := linker.NewFileRecursive(known)
+		check(err)
+		imports = append(imports, file)
+	}
+
+	linked, err := linker.Link(parsed, imports, nil, handler)
+	check(err)
+	_, err = options.InterpretOptions(linked, handler)
+	check(err)
+	return linked
 }
 
 // compiled returns a .proto text as a descriptor in base64.
-func compiled(t testing.TB, text string) string {
+func compiled(t *testing.T, text string) string {
 	t.Helper()
-	b, err := proto.Marshal(protoutil.ProtoFromFileDescriptor(compile(t, text)))
+	b, err := proto.Marshal(compile(t, text).FileDescriptorProto())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,10 +107,38 @@ func TestDescriptors(t *testing.T) {
 		{"index that counts a map", compiled(t, proto3("map<int32, int32> m = 1; message A { int32 a = 1; } message B {}")), longs(2, 0, 1), `{"a":0}`},
 		{"other base64", encode("\xff\xff\xff"), first, "error: neither a .proto file nor a descriptor"},
 		{"deep", encode(delimited(4, nested)), first, "error: neither a .proto file nor a descriptor"},
-		{
-			"oneof that is not declared", encode(delimited(4, delimited(1, "M"), delimited(2, delimited(1, "a"), varint(3, 1), varint(5, 5), varint(9, 7)))),
-			first, "error: cannot be linked",
-		},
 		{"many messages", encode(strings.Repeat(delimited(4), 300_000)), first, "error: more than 50000"},
 	})
+}
+
+// The built-in declarations must have each message, enum and field of the real files.
+func TestBuiltinsMatchTheWellKnownTypes(t *testing.T) {
+	var paths []string
+	for name := range strings.FieldsSeq("any api descriptor duration empty field_mask source_context struct timestamp type wrappers") {
+		paths = append(paths, "google/protobuf/"+name+".proto")
+	}
+	text := proto3("", paths...)
+	s, err := parseProtobuf([]source{{text: text}}, protoElementsMax)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	imports := compile(t, text).Imports()
+	for i := range imports.Len() {
+		for j := range imports.Get(i).Messages().Len() {
+			want := imports.Get(i).Messages().Get(j)
+			m := s.protobuf.types.find(string(want.FullName()))
+			if m == nil {
+				t.Fatalf("%s is missing", want.FullName())
+			}
+			for k := range want.Fields().Len() {
+				field := want.Fields().Get(k)
+				f := m.byNumber[field.Number()]
+				if f == nil || f.name != string(field.Name()) || f.kind != field.Kind() || f.list != (field.Cardinality() == protoreflect.Repeated) ||
+					f.enum != nil && len(f.enum.numbers) != field.Enum().Values().Len() {
+					t.Errorf("%s is declared as %+v", field.FullName(), f)
+				}
+			}
+		}
+	}
 }

@@ -1,240 +1,198 @@
 package schemaregistry
 
 import (
-	"cmp"
-	"embed"
-	"errors"
 	"fmt"
-	"path"
-	"slices"
-	"strconv"
 	"strings"
 
-	"github.com/bufbuild/protocompile/linker"
-	"github.com/bufbuild/protocompile/options"
-	"github.com/bufbuild/protocompile/parser"
-	"github.com/bufbuild/protocompile/reporter"
-	protowalk "github.com/bufbuild/protocompile/walk"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
-
-	// These register the files that come with protoc. protocompile.WithStandardImports has them too,
-	// but its package costs every process 200 KB and over a millisecond at its start.
-	_ "google.golang.org/protobuf/types/known/anypb"
-	_ "google.golang.org/protobuf/types/known/apipb"
-	_ "google.golang.org/protobuf/types/known/durationpb"
-	_ "google.golang.org/protobuf/types/known/emptypb"
-	_ "google.golang.org/protobuf/types/known/fieldmaskpb"
-	_ "google.golang.org/protobuf/types/known/sourcecontextpb"
-	_ "google.golang.org/protobuf/types/known/structpb"
-	_ "google.golang.org/protobuf/types/known/timestamppb"
-	_ "google.golang.org/protobuf/types/known/typepb"
-	_ "google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-const (
-	// protoElementBytes is above the memory that any linked schema was found to keep for each
-	// element, apart from full names.
-	protoElementBytes = 750
-	// linkStepsMax limits the linker to a few seconds; see protoLinker.prepare.
-	linkStepsMax = 1 << 29
-)
+// This file resolves the names in parsed files. The linkers of protocompile and protodesc reject
+// schemas that a registry can hold, such as one that reaches two versions of a reference. They
+// also take quadratic time on a message with many optional fields.
 
-// builtins declares the types that schemas may import without a reference, besides Protobuf's own.
-// It has one file for each directory of imports.
-//
-//go:embed builtin/*.proto
-var builtins embed.FS
+// protoScopesMax limits the packages and messages around a type. Each is searched for each name.
+const protoScopesMax = 32
 
-// protoLinker links the files of one schema. It calls the stages of protocompile itself, because
-// its Compiler rejects what registries hold: explicit entry types of maps, and options whose import
-// is missing.
-type protoLinker struct {
-	protoParser
-	schema *protobufSchema
+// protoType is a message, an enum, or a package, whose kind is 0.
+type protoType struct {
+	name    string
+	kind    protoreflect.Kind
+	parent  *protoType
+	depth   int                   // the number of its ancestors
+	members map[string]*protoType // by name
 
-	linked      linker.Files
-	symbols     linker.Symbols
-	hasBuiltin  map[string]bool
-	steps       int
-	memoryBytes int
+	values  map[int32]string // of an enum; the first of its aliases
+	numbers map[string]int32 // of an enum, with all aliases
+	closed  bool             // of an enum; see protoFeatures
+
+	fields   []*protoField // in the order of their declaration
+	byNumber map[protowire.Number]*protoField
+	messages []*protoType // nested, in the order of their declaration
+	mapEntry bool         // implied by a map field
 }
 
-func parseProtobuf(sources []source, elementsMax int) (*schema, error) {
-	s := &protobufSchema{implicit: make(map[protoreflect.FullName]bool)}
-	l := protoLinker{protoParser: protoParser{elementsMax: elementsMax}, schema: s, hasBuiltin: make(map[string]bool)}
-	messagesOf := make(map[string]protoreflect.MessageDescriptors)
-	for _, from := range sources {
-		if isBuiltin(from.name) { // some serializers register these files as references
-			continue
+// protoField is a field of a message.
+type protoField struct {
+	name, typeName string
+	number         protowire.Number
+	kind           protoreflect.Kind // 0 if its type is not defined
+	message, enum  *protoType
+	oneof          int32 // counts from 1; 0 outside a oneof
+	list, isMap    bool
+	jsonName       string
+	protoFeatures
+
+	// defaultText is the declared default, or nil. defaultData is that value as on the wire.
+	defaultText *string
+	defaultData []byte
+}
+
+// declare adds a member. It replaces an earlier type of that name, because some serializers
+// register the built-in types as references.
+func (t *protoType) declare(name string, kind protoreflect.Kind) (*protoType, error) {
+	if t.depth == protoScopesMax {
+		return nil, fmt.Errorf("a name has more than %d parts", protoScopesMax)
+	}
+	if t.members == nil {
+		t.members = make(map[string]*protoType)
+	}
+	if kind != 0 || t.members[name] == nil {
+		t.members[name] = &protoType{name: name, kind: kind, parent: t, depth: t.depth + 1}
+	}
+	return t.members[name], nil
+}
+
+// find returns the message or enum with a dotted name below t, or nil.
+func (t *protoType) find(name string) *protoType {
+	for part := range strings.SplitSeq(name, ".") {
+		if t = t.members[part]; t == nil {
+			return nil
 		}
-		file, passedOn, err := l.add(from)
+	}
+	if t.kind == 0 {
+		return nil
+	}
+	return t
+}
+
+// resolve returns the type that a name has within t, or nil.
+func (t *protoType) resolve(name string) *protoType {
+	name, absolute := strings.CutPrefix(name, ".")
+	for ; t != nil; t = t.parent {
+		if found := t.find(name); found != nil && (!absolute || t.parent == nil) {
+			return found
+		}
+	}
+	return nil
+}
+
+// in reports whether t is declared directly in the package outer.inner.
+func (t *protoType) in(outer, inner string) bool {
+	return t.depth == 3 && t.parent.name == inner && t.parent.parent.name == outer
+}
+
+// link adds the types of a file below root, and returns its messages. The file sees the types of
+// all earlier files, whatever it imports, so an import is never opened. An undefined type fails
+// only the records that use it.
+func link(root *protoType, file *descriptorpb.FileDescriptorProto) (messages []*protoType, err error) {
+	scope := root
+	for part := range strings.FieldsFuncSeq(file.GetPackage(), func(r rune) bool { return r == '.' }) {
+		if scope, err = scope.declare(part, 0); err != nil {
+			return nil, err
+		}
+	}
+	if messages, err = scope.declareAll(file.MessageType, file.EnumType, fileFeatures(file)); err == nil {
+		resolveFields(messages)
+	}
+	return messages, err
+}
+
+// declareAll adds the types of a package or a message. features are those of their file.
+func (t *protoType) declareAll(messages []*descriptorpb.DescriptorProto, enums []*descriptorpb.EnumDescriptorProto, features protoFeatures) (declared []*protoType, _ error) {
+	for _, from := range enums {
+		e, err := t.declare(from.GetName(), protoreflect.EnumKind)
 		if err != nil {
 			return nil, err
 		}
-
-		// In a file that only passes another one on, the message indexes refer to that other file.
-		s.messages = file.Messages()
-		if standard, _ := findBuiltin(passedOn); standard != nil {
-			s.messages = standard.Messages()
-		} else if passedOn != "" && messagesOf[passedOn] != nil {
-			s.messages = messagesOf[passedOn]
-		}
-		messagesOf[from.name] = s.messages
-	}
-	return &schema{format: FormatProtobuf, decode: s.decode, protobuf: s, memoryBytes: l.memoryBytes + protoElementBytes*l.elements}, nil
-}
-
-// add links a file. If that only has a public import, passedOn is the path of the import.
-//
-// The file sees the types of all earlier files, whatever it imports. So no import is opened, and one
-// that is missing matters only if a field needs it.
-func (l *protoLinker) add(from source) (_ protoreflect.FileDescriptor, passedOn string, err error) {
-	parsed, err := l.parse(from)
-	if err != nil {
-		return nil, "", err
-	}
-	file := parsed.FileDescriptorProto()
-	if len(file.MessageType)+len(file.EnumType) == 0 && len(file.Dependency) == 1 && len(file.PublicDependency) == 1 {
-		passedOn = file.Dependency[0]
-	}
-
-	for _, name := range file.Dependency {
-		if err := l.addBuiltin(name); err != nil {
-			return nil, "", err
-		}
-	}
-	l.memoryBytes += len(from.text)
-	if err := l.prepare(file, parsed.AST() != nil); err != nil {
-		return nil, "", err
-	}
-	if err := l.link(parsed); err != nil {
-		return nil, "", err
-	}
-
-	// The linker's own descriptors keep the syntax tree, and search for a field in linear time.
-	descriptor, err := protodesc.NewFile(file, &l.schema.files)
-	if err != nil {
-		return nil, "", err
-	}
-	return descriptor, passedOn, l.schema.files.RegisterFile(descriptor)
-}
-
-// link resolves the names and interprets the options in a parsed file. The library panics on some
-// invalid files, from which its Compiler recovers in the same way.
-func (l *protoLinker) link(parsed parser.Result) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("it cannot be linked: %v", p)
-		}
-	}()
-
-	handler := reporter.NewHandler(nil)
-	linked, err := linker.Link(parsed, l.linked, &l.symbols, handler)
-	if err != nil {
-		return err
-	}
-	l.linked = append(l.linked, linked)
-	_, err = options.InterpretOptions(linked, handler)
-	return err
-}
-
-// addBuiltin links the built-in file for an import, if there is one and it is not linked yet.
-func (l *protoLinker) addBuiltin(name string) error {
-	standard, own := findBuiltin(name)
-	id := cmp.Or(own.name, name)
-	if l.hasBuiltin[id] || standard == nil && own.text == "" {
-		return nil
-	}
-	l.hasBuiltin[id] = true
-
-	if standard == nil {
-		_, _, err := l.add(own)
-		return err
-	}
-	linked, err := linker.NewFileRecursive(standard)
-	l.linked = append(l.linked, linked)
-	return cmp.Or(err, l.schema.files.RegisterFile(standard))
-}
-
-// findBuiltin returns the file that comes with protoc for an import, or else that in builtins.
-func findBuiltin(name string) (standard protoreflect.FileDescriptor, own source) {
-	if strings.HasPrefix(name, "google/protobuf/") {
-		standard, _ = protoregistry.GlobalFiles.FindFileByPath(name) // nil if there is none
-		return standard, source{}
-	}
-	name = "builtin/" + strings.ReplaceAll(path.Dir(name), "/", ".") + ".proto"
-	text, _ := builtins.ReadFile(name) // empty if there is none
-	return nil, source{name: name, text: string(text)}
-}
-
-func isBuiltin(name string) bool {
-	standard, own := findBuiltin(name)
-	return standard != nil || own.text != ""
-}
-
-// prepare makes a file import all earlier ones, removes what does not affect a payload, and counts
-// the time and memory that linking it takes.
-func (l *protoLinker) prepare(file *descriptorpb.FileDescriptorProto, isText bool) error {
-	file.Name = new(strconv.Itoa(len(l.linked)))
-	file.Dependency, file.PublicDependency, file.WeakDependency = nil, nil, nil
-	for _, earlier := range l.linked {
-		file.Dependency = append(file.Dependency, earlier.Path())
-	}
-	file.Service, file.Extension, file.SourceCodeInfo = nil, nil, nil
-	keepPayloadOptions(file)
-
-	// The linker looks for a type in each import and at each level of the package, and finds an
-	// import by a linear search.
-	stepsPerType := (1 + strings.Count(file.GetPackage(), ".")) * (len(l.linked) + 10) * (len(l.linked) + 10)
-	return protowalk.DescriptorProtos(file, func(name protoreflect.FullName, element proto.Message) error {
-		switch e := element.(type) {
-		case *descriptorpb.DescriptorProto:
-			e.Extension, e.ExtensionRange = nil, nil
-			if isText && e.Options.GetMapEntry() { // set by the parser, not by an option
-				l.schema.implicit[name] = true
-			}
-		case *descriptorpb.FieldDescriptorProto:
-			if e.TypeName != nil {
-				l.steps += stepsPerType
+		e.values = make(map[int32]string)
+		e.numbers = make(map[string]int32)
+		e.closed = features.with(from.Options).closed
+		for _, v := range from.Value {
+			e.numbers[v.GetName()] = v.GetNumber()
+			if e.values[v.GetNumber()] == "" {
+				e.values[v.GetNumber()] = v.GetName()
 			}
 		}
-		keepPayloadOptions(element)
-
-		l.memoryBytes += 2 * len(name)
-		switch {
-		case len(name) > nameBytesMax:
-			return errNameTooLong
-		case l.steps > linkStepsMax:
-			return errors.New("resolving its type names takes too many steps")
+	}
+	for _, from := range messages {
+		m, err := t.declare(from.GetName(), protoreflect.MessageKind)
+		if err != nil {
+			return nil, err
 		}
-		return nil
-	})
+		m.mapEntry, m.byNumber = from.Options.GetMapEntry(), make(map[protowire.Number]*protoField)
+		for _, field := range from.Field {
+			f := newProtoField(field, features)
+			if m.byNumber[f.number] != nil {
+				return nil, fmt.Errorf("message %.100q has two fields with the number %d", m.name, f.number)
+			}
+			m.fields, m.byNumber[f.number] = append(m.fields, f), f
+		}
+		if m.messages, err = m.declareAll(from.NestedType, from.EnumType, features); err != nil {
+			return nil, err
+		}
+		declared = append(declared, m)
+	}
+	return declared, nil
 }
 
-// payloadOptions are the options that a reader or a writer needs. Any other may be custom, or unknown
-// to the library. map_entry is not needed; see isMap.
-var payloadOptions = []string{"allow_alias", "default", "features", "json_name", "packed"}
-
-// keepPayloadOptions removes all other options from the text of a file or of an element in it.
-func keepPayloadOptions(element proto.Message) {
-	m := element.ProtoReflect()
-	all := m.Get(m.Descriptor().Fields().ByName("options")).Message()
-	field := all.Descriptor().Fields().ByName("uninterpreted_option")
-	if !all.Has(field) {
-		return
+func newProtoField(from *descriptorpb.FieldDescriptorProto, features protoFeatures) *protoField {
+	f := &protoField{
+		name: from.GetName(), typeName: from.GetTypeName(), number: protowire.Number(from.GetNumber()),
+		list:          from.GetLabel() == descriptorpb.FieldDescriptorProto_LABEL_REPEATED,
+		protoFeatures: features.ofField(from),
+		jsonName:      jsonName(from),
+		defaultText:   declaredDefault(from),
 	}
+	if f.typeName == "" {
+		f.kind = protoreflect.Kind(from.GetType())
+	}
+	if from.OneofIndex != nil && !from.GetProto3Optional() {
+		f.oneof = from.GetOneofIndex() + 1
+	}
+	return f
+}
 
-	parsed, kept := all.Get(field).List(), all.NewField(field).List()
-	for i := range parsed.Len() {
-		name := parsed.Get(i).Message().Interface().(*descriptorpb.UninterpretedOption).Name
-		isCustom := slices.ContainsFunc(name, (*descriptorpb.UninterpretedOption_NamePart).GetIsExtension)
-		if !isCustom && len(name) > 0 && slices.Contains(payloadOptions, name[0].GetNamePart()) {
-			kept.Append(parsed.Get(i))
+func resolveFields(messages []*protoType) {
+	for _, m := range messages {
+		resolveFields(m.messages) // first, since isEntry looks at their fields
+		for _, f := range m.fields {
+			switch t := m.resolve(f.typeName); {
+			case t == nil:
+			case t.kind == protoreflect.EnumKind:
+				f.kind, f.enum = t.kind, t
+			default:
+				f.kind, f.message, f.presence = t.kind, t, true
+				f.isMap = f.list && t.parent == m && isEntry(t, f.name)
+			}
+			if f.defaultText != nil {
+				f.defaultData = encodeDefault(f, *f.defaultText)
+			}
 		}
 	}
-	all.Set(field, protoreflect.ValueOfList(kept))
+}
+
+// isEntry reports whether m is the entry type of a map. It also recognizes a map tags that a
+// registry has printed as a list of TagsEntry, as it does if the serializer has registered a
+// compiled schema.
+func isEntry(m *protoType, field string) bool {
+	if len(m.fields) != 2 {
+		return false
+	}
+	key, value := m.fields[0], m.fields[1]
+	return key.name == "key" && key.number == 1 && key.typeName == "" && !key.list &&
+		value.name == "value" && value.number == 2 &&
+		strings.EqualFold(m.name, strings.ReplaceAll(field, "_", "")+"Entry")
 }

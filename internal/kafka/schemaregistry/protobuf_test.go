@@ -31,8 +31,7 @@ func proto3(fields string, imports ...string) string {
 
 // wellKnown returns a file whose message has one field v of a well-known type.
 func wellKnown(name string) string {
-	return proto3("google.protobuf."+name+" v = 1;",
-		"google/protobuf/any.proto", "google/protobuf/duration.proto", "google/protobuf/struct.proto", "google/protobuf/timestamp.proto")
+	return proto3("google.protobuf."+name+" v = 1;", "google/protobuf/any.proto")
 }
 
 func protobufExamples() []example {
@@ -76,29 +75,17 @@ func protobufExamples() []example {
 		{"time beyond the calendar", wellKnown("Timestamp"), first + delimited(1, varint(1, 1e15)), `{"v":{"seconds":1000000000000000,"nanos":0}}`},
 		{"whole duration", wellKnown("Duration"), first + delimited(1, varint(1, 10)), `{"v":"10s"}`},
 		{"unknown Any", wellKnown("Any"), first + delimited(1, delimited(1, "x/Y"), delimited(2, "a")), `{"v":{"type_url":"x/Y","value":"YQ=="}}`},
-		{"import of a file", proto3("/* { */ int32 a = 1; // {\n", "/etc/passwd"), first, `{"a":0}`},
-		{
-			"options without a definition", proto3(`option unheard_of = 1; int32 a = 1 [(default) = 5, (rules).gt = 0];
-				oneof o { option (required) = true; int32 b = 2; } extend Missing { int32 e = 9; }`) + "service S { rpc F(X) returns (Y); }",
-			first, `{"a":0}`,
-		},
-		{"public import of a well-known type", `import public "google/protobuf/duration.proto";`, first + varint(1, 5), `"5s"`},
-		{"field named as its type", proto3("E E = 1;") + "enum E { X = 0; }", first, `{"E":"X"}`},
-		{
-			"Any with a type that is not imported", wellKnown("Any"),
-			first + delimited(1, delimited(1, "x/google.protobuf.BoolValue"), delimited(2, varint(1, 1))), `{"v":{"type_url":"x/google.protobuf.BoolValue","value":true}}`,
-		},
+		{"import of a file", proto3("/* { */ int32 a = 1; // {\nX x = 2;", "/etc/passwd"), first, `{"a":0,"x":null}`},
 
 		{
 			"innermost scope first", `syntax = "proto3"; package a.b; message M { T x = 1; .a.b.T y = 2; b.T z = 3; M.T w = 4; enum T { IN = 0; } } enum T { OUT = 0; }`,
 			first, `{"x":"IN","y":"OUT","z":"OUT","w":"IN"}`,
 		},
+		{"map of an undefined type", proto3("map<int32, X> m = 1;"), first + delimited(1), `{"m":{"0":null}}`},
 		{"own Timestamp", proto3("Timestamp t = 1; message Timestamp {}"), first + delimited(1), `{"t":{}}`},
 
-		{"one number twice", proto3("int32 a = 1; int32 b = 1;"), first, "error: conflicting fields"},
-		{"undefined type", proto3("X x = 1;", "x.proto"), first, "error: field M.x: unknown type X"},
-		{"misspelled feature", `edition = "2023"; option features = { Enum_type: OPEN }; message M {}`, first, "error: invalid protobuf schema"},
-		{"unknown feature", `edition = "2023"; option features = { x: 1 }; message M {}`, first, "error: field x not found"},
+		{"one number twice", proto3("int32 a = 1; int32 b = 1;"), first, "error: two fields with the number 1"},
+		{"undefined type", proto3("X x = 1;", "x.proto"), first + delimited(1), `error: type "X" is not defined`},
 		{"syntax", "message {", first, "error: invalid protobuf schema: schema:1:9"},
 		{"no indexes", proto3(""), "", "error: invalid message indexes"},
 		{"huge number of indexes", proto3(""), longs(1e18, 0), "error: invalid message indexes"},
@@ -138,8 +125,7 @@ func TestProtobuf(t *testing.T) {
 		{"deep option", "/*'*/ option (o) = " + strings.Repeat("{a", 1e5), first, "error: nested more than"},
 		{"long name", "message " + strings.Repeat("M", 1e3) + " {}", first, "error: a name is above"},
 		{"one field many times", proto3(strings.Repeat("optional M m = 1;", 1000)), first, `error: field "m" is declared twice`},
-		{"long full name", strings.Repeat("message "+strings.Repeat("M", 100)+" {", 6) + "}}}}}}", first, "error: a name is above"},
-		{"many scopes", "package a" + strings.Repeat(".a", 101) + "; message M {}", first, "error: more than 100 periods"},
+		{"many scopes", "package a" + strings.Repeat(".a", 50) + "; message M {}", first, "error: more than 32 parts"},
 		{"many elements", strings.Repeat(";", 1e5), first, "error: brackets and separators"},
 		{"many defaults", proto3("repeated M m = 1;" + wide.String()), first + strings.Repeat(delimited(1), 1000), "error: above the limit"},
 		{"many unset members", proto3("repeated M m = 1; oneof o {" + wide.String() + "}"), first + strings.Repeat(delimited(1), 1000), "error: above the limit"},
@@ -151,4 +137,24 @@ func TestProtobuf(t *testing.T) {
 			}), "error: split messages",
 		},
 	}...))
+}
+
+// The linkers of protocompile and protodesc reject each of these.
+func TestSchemasThatOnlyProtocRejectsAreRead(t *testing.T) {
+	const syntax = `syntax = "proto3";`
+	for name, sources := range map[string][]source{
+		"two versions of a reference": {
+			{"c.proto", syntax + "message C {}"}, {"c.proto", syntax + "message C { int32 x = 1; }"}, {"", proto3("C c = 1;", "c.proto")},
+		},
+		"one enum value in two files": {
+			{"a.proto", syntax + "enum A { NONE = 0; }"}, {"b.proto", syntax + "enum B { NONE = 0; }"}, {"", proto3("A a = 1; B b = 2;")},
+		},
+		"enum values that differ in a prefix": {{"", proto3("E e = 1;") + "enum E { E_A = 0; A = 1; }"}},
+		"closed enum in proto3":               {{"a.proto", `syntax = "proto2"; enum A { X = 1; }`}, {"", proto3("A a = 1;", "a.proto")}},
+		"undefined type in another message":   {{"", proto3("int32 a = 1;") + "message Other { Missing m = 1; }"}},
+	} {
+		if _, err := parseProtobuf(sources, protoElementsMax); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
 }

@@ -10,29 +10,17 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-const (
-	// wellKnownPrefix begins the full names of Protobuf's well-known types.
-	wellKnownPrefix = "google.protobuf."
-	nullValueName   = wellKnownPrefix + "NullValue"
-	decimalName     = "confluent.type.Decimal"
-)
-
-// wellKnownName returns the name of a well-known type without its package, or decimalName. For any
-// other message, ok is false.
-func wellKnownName(m protoreflect.MessageDescriptor) (name string, ok bool) {
-	name, ok = strings.CutPrefix(string(m.FullName()), wellKnownPrefix)
-	return name, ok || name == decimalName
-}
-
 // wellKnown writes a message that has a readable form of its own, and reports whether it did. A
 // schema may declare anything under these names, so nothing here relies on the declaration.
-func (r *protobufReader) wellKnown(m protoreflect.MessageDescriptor, fields wireFields) bool {
-	name, ok := wellKnownName(m)
-	if !ok {
+func (r *protobufReader) wellKnown(m *protoType, fields wireFields) bool {
+	name := m.name
+	if name == "Decimal" && m.in("confluent", "type") {
+		name = "confluent.type.Decimal"
+	} else if !m.in("google", "protobuf") {
 		return false
 	}
 	for _, w := range fields {
-		if f := m.Fields().ByNumber(w.number); f == nil || w.wireType != wireTypeOf(f.Kind()) {
+		if f := m.byNumber[w.number]; f == nil || w.wireType != wireTypeOf(f.kind) {
 			return false // the general form shows the unknown field or the error
 		}
 	}
@@ -44,7 +32,7 @@ func (r *protobufReader) wellKnown(m protoreflect.MessageDescriptor, fields wire
 		return r.time(varint(1), varint(2), time.RFC3339Nano)
 	case "Duration":
 		return r.duration(varint(1), varint(2))
-	case decimalName:
+	case "confluent.type.Decimal":
 		r.decimal(fields.of(1).last(), int64(int32(varint(3))))
 		return true
 	case "Any":
@@ -57,14 +45,14 @@ func (r *protobufReader) wellKnown(m protoreflect.MessageDescriptor, fields wire
 		return fields[0].number == fields[len(fields)-1].number && r.unwrap(m, fields[0].number, fields)
 	case "Struct", "ListValue", "FieldMask", "BoolValue", "BytesValue", "DoubleValue", "FloatValue",
 		"Int32Value", "Int64Value", "StringValue", "UInt32Value", "UInt64Value":
-		return m.Fields().Len() == 1 && r.unwrap(m, 1, fields)
+		return len(m.fields) == 1 && r.unwrap(m, 1, fields)
 	}
 	return false
 }
 
 // unwrap writes one field in place of its message.
-func (r *protobufReader) unwrap(m protoreflect.MessageDescriptor, number protowire.Number, fields wireFields) bool {
-	f := m.Fields().ByNumber(number)
+func (r *protobufReader) unwrap(m *protoType, number protowire.Number, fields wireFields) bool {
+	f := m.byNumber[number]
 	if f == nil {
 		return false
 	}
@@ -93,8 +81,12 @@ func (r *protobufReader) duration(seconds, nanos int64) bool {
 
 // any writes an Any with its value decoded, if the schema has the type. The URL is only a name.
 func (r *protobufReader) any(url, value []byte) bool {
-	m := r.schema.find(string(url[bytes.LastIndexByte(url, '/')+1:]))
-	if m == nil {
+	name := url[bytes.LastIndexByte(url, '/')+1:]
+	if len(name) > nameBytesMax {
+		return false
+	}
+	m := r.schema.types.find(string(name))
+	if m == nil || m.kind != protoreflect.MessageKind {
 		return false
 	}
 	r.open('{')
