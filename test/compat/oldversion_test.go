@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -291,5 +292,28 @@ func TestAcceptLossRaisesTheIdentityOfOldData(t *testing.T) {
 		if lost := p.Status().Lost; lost.Empty() || int64(lost.Next) <= corrupt.Offset {
 			c.T.Errorf("lost range = %v, want one with offset %d", lost, corrupt.Offset)
 		}
+	})
+}
+
+func TestOldClusterNamesANodeThatCannotRaiseItsIdentity(t *testing.T) {
+	withOldData(t, "three-nodes-clean", func(c oldCluster) {
+		c.CollectLogs()
+		disk := c.Disk(3)
+		c.SetDisk(3, errfs.Wrap(disk, errfs.PathSuffix("identity.tmp", errfs.ENOSPC)))
+		full := c.Launch(c.Disk(3), node.Config{PeerAddress: c.Address(3), Founders: c.Founders()})
+		started := c.StartUnlessCorrupt(1, 2)
+
+		nodetest.Advance(15 * time.Second)
+		if c.Log(1).Count("node 3 was not finalized") == 0 || c.Log(1).Count("or stop it") == 0 {
+			c.T.Errorf("node 1 does not name node 3 and the remedy:\n%s", c.Log(1))
+		}
+
+		full.Stop()
+		started()
+		c.wantServing(1, 2)
+
+		c.SetDisk(3, disk)
+		c.MustRestart(3)
+		c.wantIdentities(metadata.VersionMin, 3)
 	})
 }

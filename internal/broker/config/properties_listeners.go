@@ -47,8 +47,7 @@ func (p *properties) mapListeners(l layer, overridden func(flag string) bool) er
 	return p.nameListeners(l, listen, advertised)
 }
 
-// mergeListeners makes plaintext listeners with one advertised address the default listener, which
-// also works at cluster version 1.
+// mergeListeners makes plaintext listeners with one advertised address the default listener.
 func (p *properties) mergeListeners(l layer, listen, advertised []string) {
 	if len(advertised) > 0 {
 		l["advertise"] = entry{advertised[0], p.source("advertised.listeners")}

@@ -74,8 +74,11 @@ func (n *Node) checkSkippedNodes(ctx context.Context, ready []transport.NodeID) 
 		return nil
 	}
 	running, err := n.RunningNodes(ctx)
+	if err != nil {
+		return fmt.Errorf("%w: %w", clienterr.New("cannot tell whether node %d is still connected to the cluster", skipped[0].ID), err)
+	}
 	for _, p := range skipped {
-		if err != nil || running[int32(p.ID)] {
+		if running[int32(p.ID)] {
 			return clienterr.New("node %d does not respond to node %d, but is still connected to the cluster; "+
 				"stop it, upgrade it, or repair its links", p.ID, n.NodeID())
 		}

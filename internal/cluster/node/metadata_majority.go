@@ -54,6 +54,8 @@ func (n *Node) logWhileWaiting(obstacle *atomic.Pointer[peersNotReady]) (stop fu
 				n.env.Logger.Error(metadataOffline, "node", n.NodeID(), "reason", q.offline)
 			case q.obstacle != "":
 				n.env.Logger.Warn(waitingToFinalize, "node", n.NodeID(), "reason", q.obstacle)
+			case len(q.missing) == 0 && q.majority:
+				n.env.Logger.Warn(waitingForMetadata, "node", n.NodeID(), "remedy", "look for a full or slow disk")
 			case q.founders:
 				n.env.Logger.Warn(waitingForFounders, "node", n.NodeID(), "founders", q.voters, "not_connected", missing, "remedy", majorityRemedy)
 			default:
@@ -81,6 +83,7 @@ const (
 	waitingForFounders = "waiting for a majority of the founders"
 	waitingForVoters   = "waiting for a majority of the metadata voters"
 	waitingToFinalize  = "waiting to finalize the cluster version"
+	waitingForMetadata = "waiting for the metadata, although all voters are connected"
 	metadataOffline    = "metadata replica is offline"
 	majorityRemedy     = "start those nodes; only if their disks are gone for good, see `oncemq help cluster recover`"
 )

@@ -177,3 +177,14 @@ func TestTopicWithNewerRulesFailsWithNewerFormat(t *testing.T) {
 		t.Errorf("Open = %v, want ErrNewerFormat", err)
 	}
 }
+
+// A single node has no peers file, so only its metadata shows that it once had an identity.
+func TestSingleNodeThatHasLostItsIdentityDoesNotStart(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		disk := memfs.New()
+		nodetest.Close(t, nodetest.Open(t, disk, 0))
+		nodetest.MustSucceed(t, disk.Remove(nodetest.Config.Dir+"/identity"))
+
+		nodetest.NewCluster(t, 0).Launch(disk, node.Config{}).WantError(datadir.ErrCorrupt, "lost its identity file")
+	})
+}

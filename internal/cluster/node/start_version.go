@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -45,7 +46,7 @@ func (n *Node) settleVersion(ctx context.Context) error {
 
 	for n.Topics().Version() < metadata.VersionMin {
 		err := n.raiseVersion(ctx)
-		if errors.Is(err, metadata.ErrNoCluster) { // every command but the first is rejected so
+		if errors.Is(err, metadata.ErrNoCluster) { // a new cluster accepts only its first command
 			err = n.createCluster(ctx)
 		}
 
@@ -90,7 +91,7 @@ func (n *Node) raiseVersion(ctx context.Context) error {
 		return err
 	}
 	if err := n.finalizePeers(ctx, metadata.VersionMin, ready); err != nil {
-		return &peersNotReady{err}
+		return &peersNotReady{fmt.Errorf("%w; free space on that node, or stop it until the others run", err)}
 	}
 
 	if err := n.commitVersion(ctx, metadata.VersionMin); err != nil {
