@@ -335,7 +335,7 @@ func TestCorruptDeletedTopicIsReportedAndCanBePruned(t *testing.T) {
 	}
 }
 
-// Release 0.5.0 reads the formats up to transactionsFormat, and would remove the files of a deleted topic.
+// A reader of the formats up to transactionsFormat would remove the files of a deleted topic.
 func TestOnlyABackupWithDeletedTopicsHasTheirFormat(t *testing.T) {
 	_, disk, _ := backUpAndDelete(t)
 	format := func() int {

@@ -177,7 +177,7 @@ func TestKeysLearnedAtAnyCallAreRestored(t *testing.T) {
 	}
 }
 
-// Release 0.5.0 could store a snapshot with runs from before the mirror had learned its keys.
+// An older backup can have a snapshot with runs from before the mirror had learned its keys.
 func TestOutdatedRunsOfAnEarlierReleaseAreHealed(t *testing.T) {
 	n, disk := startIdleMirror(t), memfs.New()
 	n.backUp(disk)

@@ -57,7 +57,7 @@ func TestPromotedTopicsRememberTheirFirstPromotion(t *testing.T) {
 		t.Fatalf("promotions of sealed mirrors = %+v", list)
 	}
 
-	// The second call repeats the first with more topics, and the third is that of release 0.4.0.
+	// The second call repeats the first with more topics, and the third has no details.
 	began := time.Now().UnixMilli()
 	err := errors.Join(
 		m.promote(&adminapi.MirrorPromotion{Checkpoints: []int64{1000}}, m.topic),

@@ -438,8 +438,8 @@ func withoutFiles(suffix string) func(*testing.T, vfs.FS) {
 	}
 }
 
-// withoutStart removes the snapshot of the first segment, which accept-loss of release 0.2.0 did
-// not write.
+// withoutStart removes the snapshot of the first segment, which a log that was repaired at cluster
+// version 2 may lack.
 func withoutStart(t *testing.T, fs vfs.FS) { nodetest.RemoveFirst(t, fs, ".base") }
 
 var ledgerFaults = []ledgerFault{

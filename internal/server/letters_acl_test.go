@@ -176,7 +176,7 @@ func TestOwnerIsAuthorizedAsItsClientWas(t *testing.T) {
 			g.wantLetters(want)
 		}
 
-		// Release 0.4.0 changes a config without its note.
+		// Below cluster version 5, a config was changed without its note.
 		stale := ownedBy(acl.Client{Principal: name}, "dlq.ab")
 		stale[letterTopic] = "dlq.a"
 		g.storeGroup(stale)

@@ -50,7 +50,7 @@ func TestUnreadableFormatsAreRejected(t *testing.T) {
 	})
 }
 
-// Release 0.1.0 stored formats that are rejected as new batches. A lookup by time still reads them.
+// Old logs have formats that are rejected as new batches. A lookup by time still reads them.
 func TestTimeSearchReadsStoredUnreadableFormats(t *testing.T) {
 	node := fakenode.New()
 	topic := node.AddTopic("t", 1)

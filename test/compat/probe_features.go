@@ -8,10 +8,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// This file probes what came with release 0.3.0. That needs further topics, so it has a broker of
-// its own, and the facts of the other one stay those of the earlier releases.
+// This file probes what came with cluster version 3. That needs further topics, so it has a broker of
+// its own, and the recorded facts of the other one do not change.
 
-// keysOfRelease5 give a topic the settings that --idempotency-keys gave it up to release 0.5.0.
+// keysOfRelease5 give a topic the settings that --idempotency-keys gives it at cluster version 5.
 const keysOfRelease5 = "--config dedup.conflict=dead-letter --config dedup.header.match=ignore-case " +
 	"--config dedup.missing=store --config dedup.scope=topic"
 

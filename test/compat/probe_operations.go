@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// operations are runs of the commands that came with release 0.2.0. They change no topic, so that the
-// facts of the offline commands stay those of release 0.1.0.
+// operations are runs of the commands that came with cluster version 2. They change no topic, so that
+// the recorded facts of the offline commands do not change.
 var operations = []string{
 	"cluster status --json",
 	"cluster rebalance --json",

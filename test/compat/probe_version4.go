@@ -10,7 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// This file probes what came with release 0.4.0, on brokers of its own.
+// This file probes what came with cluster version 4, on brokers of its own.
 
 var conflictCommands = []clientCase{
 	{line: "topic create charges --idempotency-keys"},

@@ -1,6 +1,6 @@
 package compat
 
-// This file probes what came with release 0.5.0, on a broker of its own.
+// This file probes what came with cluster version 5, on a broker of its own.
 
 var queueCommands = []clientCase{
 	{line: "topic create charges --idempotency-keys"},

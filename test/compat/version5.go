@@ -22,7 +22,7 @@ const (
 // Version5Topics are the topics that Version5Data describes.
 var Version5Topics = []string{LearnedMirror, PromotedTopic, DelayTopic, DelayDeadLetters, DelayRetries, OutboxTopic}
 
-// Version5Data is what an archive holds of the features of release 0.5.0.
+// Version5Data is what an archive holds of the features of cluster version 5.
 type Version5Data struct {
 	// Promoted is the content of PromotedTopic, whose last record was written after the promotion.
 	Promoted Mirror `json:"promoted"`

@@ -68,7 +68,7 @@ func TestRetryIsDeduplicatedAcrossCompressionTypes(t *testing.T) {
 	}
 }
 
-// Release 0.1.0 stored formats that are rejected as new batches. The retry of such a batch must not
+// Old logs have formats that are rejected as new batches. The retry of such a batch must not
 // be told that it was not stored.
 func TestUnreadableFormatIsRejectedUnlessStored(t *testing.T) {
 	c := dial(t, sharedBroker(t))

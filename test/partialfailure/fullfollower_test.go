@@ -110,7 +110,7 @@ func TestFollowerStopsAtLowWaterMark(t *testing.T) {
 	p.Verify()
 }
 
-// A follower has neither a free block nor a reserve, as release 0.1.0 leaves it. Only its state file
+// A follower has neither a free block nor a reserve. Only its state file
 // has some room. It is restarted after DeleteRecords, and later its topic is deleted.
 func TestFollowerWithoutAnySpaceFreesIt(t *testing.T) {
 	if reexecInNamespace(t) {

@@ -13,7 +13,7 @@ func TestListenersNeedVersion2(t *testing.T) {
 	c.ok(register)
 	snapshot := string(c.AppendTo(nil))
 	if MinVersion(register) != Version1 || strings.Contains(string(Encode(register))+snapshot, "listeners") {
-		t.Errorf("without listeners, release 0.1.0 must be able to read %s and %s", Encode(register), snapshot)
+		t.Errorf("without listeners, the format of cluster version 1 must stay: %s and %s", Encode(register), snapshot)
 	}
 	register.Nonce, register.Listeners = c.newID(), []Listener{{"a", "h", 1}}
 	c.rejected(register, ErrNotFinalized, "named listeners")

@@ -133,7 +133,7 @@ func TestReleasedVersionsKeepTheirCommands(t *testing.T) {
 	}
 }
 
-// Release 0.2.0 rejects a whole command for a key that it does not know, even in a removal.
+// At cluster version 2, a whole command is rejected for an unknown key, even in a removal.
 func TestNewQuotasNeedVersion3(t *testing.T) {
 	for kind := range quota.Kinds {
 		entity := quota.Entity{User: quota.Part{Default: true}}

@@ -86,8 +86,9 @@ func (v *View) ConflictsTopic() *Topic {
 	return nil
 }
 
-// KeepsRejectedConflicts reports whether dedup.conflict=reject writes to the ConflictsTopic. Release
-// 0.5.0 would ignore the mark of such a conflict, and resend it like one whose sender saw a success.
+// KeepsRejectedConflicts reports whether dedup.conflict=reject writes to the ConflictsTopic. A node
+// that lacks version 6 would ignore the mark of such a conflict, and resend it like one whose sender
+// saw a success.
 func (v *View) KeepsRejectedConflicts() bool {
 	return v.Version() >= Version6 && v.CheckConflictsName() == nil
 }

@@ -53,7 +53,7 @@ func TestEarlierDefaultsApplyBelowVersion6(t *testing.T) {
 	const week = 7 * 24 * time.Hour
 	s := atVersion5(t)
 	if snapshot := s.AppendTo(nil); bytes.Contains(snapshot, []byte("default:")) {
-		t.Errorf("the snapshot differs from that of release 0.5.0: %s", snapshot)
+		t.Errorf("the snapshot differs from that of cluster version 5: %s", snapshot)
 	}
 
 	for _, s := range []*State{s, reparsed(t, s)} {

@@ -7,7 +7,7 @@ import (
 )
 
 // Hidden settings hold what a promoted topic remembers. The change that ends the mirror sets them, and
-// nothing changes them afterward. Release 0.4.0 keeps and ignores them, so they need no cluster version.
+// nothing changes them afterward.
 const (
 	promotedSourceNote     = "promoted:source"     // as mirrorSourceNote
 	promotedTimeNote       = "promoted:time"       // in Unix milliseconds

@@ -127,7 +127,7 @@ func TestConfiguredGroupsAreLimited(t *testing.T) {
 		}
 	}
 
-	// Release 0.4.0 rejects a snapshot with more groups, so only version 5 has room for them.
+	// The limit on groups rises with cluster version 5.
 	for _, step := range []struct {
 		version Version
 		want    int
@@ -175,7 +175,7 @@ func TestSettingsRevisionNeverFallsBehindALog(t *testing.T) {
 	}
 }
 
-// Release 0.2.0 does not raise the revision, and all nodes must apply a command alike.
+// At cluster version 2 the revision is not raised, and a replay must give the same result.
 func TestAddedPartitionsRaiseSettingsRevisionFromVersion3(t *testing.T) {
 	c := newTestCluster(t, 1)
 	id := c.create("payments", 1).Topic

@@ -85,7 +85,7 @@ func (c *spaceCluster) fill(id int32, left int64) {
 	(&nodetest.DiskFiller{Mem: c.disk(id)}).Fill(c.T, left)
 }
 
-// fillWithReserve leaves neither free space nor a reserve, as release 0.1.0 does.
+// fillWithReserve leaves neither free space nor a reserve.
 func (c *spaceCluster) fillWithReserve(id int32) {
 	if err := c.Disk(id).Remove(filepath.Join(nodetest.Config.Dir, diskspace.ReserveFile)); err != nil {
 		c.T.Fatal(err)

@@ -6,8 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Release 0.1.0 decodes an offset with kmsg and needs value version 4 for the topic ID. A Lifetime
-// changes none of the fields that it reads, and survives Commits.Clamp.
+// An offset keeps Kafka's value version 4, which has the topic ID. A Lifetime changes none of
+// Kafka's fields, and survives Commits.Clamp.
 func TestLifetimeIsStoredInTaggedFields(t *testing.T) {
 	p := Partition{"t", 1}
 	for _, lifetime := range []Lifetime{RetainFor(30 * 86_400_000), CommittedAt(5)} {

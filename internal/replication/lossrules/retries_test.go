@@ -136,7 +136,7 @@ func TestPartOfBatchInLoss(t *testing.T) {
 	}
 }
 
-// Release 0.1.0 reads no duplicates frame, and no release reads one for too many records.
+// A log of cluster version 1 has no duplicates frame, and no log has one for too many records.
 func TestWindowStaysIfFramesCannotExpressIt(t *testing.T) {
 	for rules, last := range map[uint16]batch.Sequence{dedupe.Rules1: 1, dedupe.Rules2: keyrules.MaxKeysPerBatch + 1} {
 		table := dedupe.New(rules, 0)

@@ -14,7 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/sectiontest"
 )
 
-// These are the bytes that release 0.3.0 writes. They must never change.
+// These are the bytes of cluster version 3. They must never change.
 const (
 	goldenPlain = "" +
 		"4f4d5142415345310000004d6178d9730001010000000000000000000000000000000000000000000000000300000000" +

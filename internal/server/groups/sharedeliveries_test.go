@@ -76,7 +76,7 @@ func TestOnlyTheCopierSetsDeliveries(t *testing.T) {
 	})
 }
 
-// A node of release 0.5.0 could be asked to join, or to apply the frame.
+// A node that lacks version 6 could be asked to join, or to apply the frame.
 func TestDeliveriesNeedClusterVersion6(t *testing.T) {
 	runShares(t, func(s *shareClient) {
 		s.addMirror()

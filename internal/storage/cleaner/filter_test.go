@@ -93,7 +93,7 @@ func TestFilterInEveryCodec(t *testing.T) {
 	}
 }
 
-// Release 0.1.0 stored batches in all these formats, some of which do not parse.
+// Old logs have batches in all these formats, some of which do not parse.
 func TestFilterOfUnusualCompression(t *testing.T) {
 	f := record.NewFilter(record.WindowMax)
 	for _, v := range codectest.Variants() {

@@ -108,8 +108,7 @@ func TestFrameFormat(t *testing.T) {
 	if got := appendFrame(used[:0], testSalt, Slot{Sequence: 5}, []*Record{record(3, []byte("a"), []byte("bc"))}); !bytes.Equal(got, want) {
 		t.Fatalf("frame of %d bytes starts with %x, want %x and zeros", len(got), got[:100], want[:100])
 	}
-	// Release 0.2.0 reads an overlap record as it would a record of a Raft group that it does not
-	// have.
+	// An overlap record has the layout of any other record, for a Raft group that does not exist.
 	overlap := &Record{Group: 1<<64 - 1, End: seglog.RecoveryPoint{Index: 3, Position: seglog.HeaderBytes}}
 	want = appendFrame(nil, testSalt, Slot{Sequence: 5}, []*Record{overlap, record(3, nil)})
 	if got := appendFrame(nil, testSalt, Slot{Sequence: 5, Overlap: 3}, []*Record{record(3, nil)}); !bytes.Equal(got, want) {

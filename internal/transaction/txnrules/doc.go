@@ -31,9 +31,9 @@
 // its epoch. An old client adds them itself, and keeps its epoch from one transaction to the next.
 //
 // A transactional ID remembers two transactions, the ongoing one and the last one. The next
-// transaction begins only once the last one has all its markers. Older records did not wait for that,
-// so one can have both an ongoing transaction and missing markers. That transaction cannot end
-// before they are written. Otherwise the coordinator would forget a commit, and a participant that
+// transaction begins only once the last one has all its markers. A record from before cluster
+// version 4 can still have both an ongoing transaction and missing markers. That transaction cannot
+// end before they are written. Otherwise the coordinator would forget a commit, and a participant that
 // asked for its Outcome would abort its part.
 //
 // Invariants:

@@ -112,7 +112,7 @@ func (f *fixture) reload() {
 	f.flush()
 }
 
-// overlap loads a record as release 0.3.0 wrote it: a transaction has begun although the last one
+// overlap loads a record of cluster version 3: a transaction has begun although the last one
 // lacks markers.
 func (f *fixture) overlap(p txn.Participant) txn.Ref {
 	e := f.m.entries[f.id]
