@@ -70,6 +70,9 @@ func TestRollbackAndUpgradeUnderLoad(t *testing.T) {
 	sent, stop := startNumberedLoad(t, c, topic)
 	for _, binary := range []string{current, released, current} {
 		for node := range c.Nodes() {
+			if node == 1 { // the other release must also read what a crash leaves
+				noError(t, c.Node(node).Kill())
+			}
 			restartWith(t, c, node, binary)
 			awaitFullISR(t, c, topic)
 			wantClusterVersion(t, c, metadata.VersionMin)
