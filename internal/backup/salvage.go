@@ -99,7 +99,7 @@ func (r *restorer) settle(l *restoredLog, w *groupWriter) error {
 	t, _ := view.ByID(l.TopicID)
 	cfg := raftlog.Config{
 		FS: w.fs, Dir: w.groupDir(l.Group), Identity: w.id, State: w.state, SameBoot: true,
-		Sections: sections.Schema, RecordsLostRange: true, LearnsKeys: view.LearnsKeys(t),
+		Sections: sections.Schema, LearnsKeys: view.LearnsKeys(t),
 	}
 	return offlinelog.Settle(cfg, lossrules.Rules{Version: t.Rules}, l.loss, l.corrupt, func(forgotten []offlinelog.OffsetRange) {
 		l.forgotten = offlinelog.Subtract(slices.Concat(l.forgotten, forgotten), nil)

@@ -82,7 +82,6 @@ func (d *directory) discardCorrupt(name string, partition int32, confirm, report
 
 func (d *directory) discardEntries(view *metadata.View, topic *metadata.Topic, p GroupInspection, report func() error) error {
 	cfg := d.logConfig(topic, p.Partition)
-	cfg.RecordsLostRange = true
 	cfg.LearnsKeys = view.LearnsKeys(topic)
 	return offlinelog.DiscardCorrupt(cfg, lossrules.Rules{Version: topic.Rules}, p.wholeLoss, report)
 }

@@ -153,7 +153,7 @@ func (p *closedGroup) checkDiscarded(t *testing.T, cfg raftlog.Config, loss Loss
 	l, _, err := raftlog.OpenGroup(cfg)
 	must(t, err)
 	defer l.Close()
-	first, last := l.Segments().FirstIndex(), l.Segments().LastIndex()
+	first, last := l.Segments().FirstIndex(), lastBeforeLostRange(l)
 	result := "head"
 	if original := p.lastOriginal(l); original < last {
 		result, last = "end", original
@@ -189,7 +189,7 @@ func (p *closedGroup) checkDiscarded(t *testing.T, cfg raftlog.Config, loss Loss
 
 // lastOriginal returns the index of the last entry that DiscardCorrupt did not append.
 func (p *closedGroup) lastOriginal(l *raftlog.Log) raftid.Index {
-	last := l.Segments().LastIndex()
+	last := lastBeforeLostRange(l)
 	if e, err := l.Segments().Entry(last); err != nil || e.Kind != seglog.KindRaiseWatermarks {
 		return last
 	}
@@ -197,6 +197,16 @@ func (p *closedGroup) lastOriginal(l *raftlog.Log) raftid.Index {
 		return last - 2
 	}
 	return last - 1
+}
+
+// lastBeforeLostRange returns the last index of the log, without the lost ranges at its end. A call
+// that is repeated after a crash may append the range again.
+func lastBeforeLostRange(l *raftlog.Log) raftid.Index {
+	for last := l.Segments().LastIndex(); ; last-- {
+		if e, err := l.Segments().Entry(last); err != nil || e.Kind != seglog.KindLostRange {
+			return last
+		}
+	}
 }
 
 // checkLoss verifies that the log serves exactly the offsets that were announced.

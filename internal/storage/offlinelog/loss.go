@@ -174,7 +174,7 @@ func (i *Inspection) planDerived(cfg raftlog.Config, missingKeys []OffsetRange) 
 		i.Loss, s.rewinds = i.interrupted.sum(i.Loss), s.rewinds || i.interrupted.rewinds && !s.fresh
 	}
 	i.planKeyFloor(cfg)
-	s.lostRange = i.planLostRange(cfg)
+	s.lostRange = i.planLostRange()
 }
 
 // giveUp executes the plan. Each step can be repeated, and the loss file keeps the replica from

@@ -2,7 +2,6 @@ package offlinelog
 
 import (
 	"github.com/oncemq/oncemq/internal/kafka/lostrange"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
@@ -25,11 +24,7 @@ func latestLostRange(newest snapshot.Snapshot, log seglog.Inspection) lostrange.
 //
 // That includes the range of earlier losses, because this one may remove every entry and snapshot
 // that has it. The loss file keeps the result for a repeated command.
-func (i *Inspection) planLostRange(cfg raftlog.Config) *lostrange.Range {
-	if !cfg.RecordsLostRange {
-		return nil
-	}
-
+func (i *Inspection) planLostRange() *lostrange.Range {
 	newest, _ := i.validSnapshot(i.newestValid())
 	lost := latestLostRange(newest, i.Log)
 	// The log may lose the entry that has ended an earlier range, which must not come back.

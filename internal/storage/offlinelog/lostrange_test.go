@@ -47,7 +47,6 @@ func TestLostRangeCoversAllLossesThroughEveryCrash(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := keyedShape{keysEnd: 18, compacted: c.compacted}.build(t)
-			p.cfg.RecordsLostRange = true
 			if c.first != nil {
 				p = p.afterLoss(t, c.first...)
 			}
@@ -71,7 +70,6 @@ func TestLostRangeCoversAllLossesThroughEveryCrash(t *testing.T) {
 // A mirror reads a corrupt partition until the operator has repaired it.
 func TestReadOnlyLogHasTheLostRangeBehindCorruption(t *testing.T) {
 	p := keyedShape{keysEnd: 18}.build(t)
-	p.cfg.RecordsLostRange = true
 	p = p.afterLoss(t, "flip record 7.")
 
 	l, err := OpenReadOnly(p.on(t, p.corrupted(t, "flip record 19."), boot1))

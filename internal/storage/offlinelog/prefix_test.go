@@ -162,7 +162,7 @@ func (p *closedGroup) atEachCrash(mem *memfs.FS, check func(*memfs.FS, [16]byte,
 }
 
 // A repair of the prefix alone keeps the producer state, which raised watermarks would weaken.
-func TestDiscardInPrefixLeavesTheLogAlone(t *testing.T) {
+func TestDiscardInPrefixOnlyAppendsTheLostRange(t *testing.T) {
 	p := newCompactedGroup(t)
 	disk := p.compactedCases(t)[0].disk
 	before := vfstest.ReadDir(t, disk, p.cfg.Dir)
@@ -172,9 +172,16 @@ func TestDiscardInPrefixLeavesTheLogAlone(t *testing.T) {
 		if name == p.prefixFile(1) {
 			name += vfs.QuarantineSuffix
 		}
-		if name != prefix.ManifestName && after[name] != content {
+		if name != prefix.ManifestName && filepath.Ext(name) != ".idx" && !strings.HasPrefix(after[name], content) {
 			t.Errorf("%s has changed", name)
 		}
+	}
+
+	l, _, err := raftlog.OpenGroup(p.on(t, disk, boot1))
+	must(t, err)
+	defer l.Close()
+	if last := l.Segments().LastIndex(); last != p.last()+1 || lastBeforeLostRange(l) != p.last() {
+		t.Errorf("the log ends at %d, want only the lost range after %d", last, p.last())
 	}
 }
 

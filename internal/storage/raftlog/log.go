@@ -49,9 +49,6 @@ type Config struct {
 	// ForceDue, for DiscardCorrupt and RaiseWatermarks, means that ForceSoleVoter follows and
 	// raises the term. An earlier jump would make the caller take the replica for forced.
 	ForceDue bool
-	// RecordsLostRange, for DiscardCorrupt and Settle, means that they append the partition's
-	// KindLostRange.
-	RecordsLostRange bool
 	// LearnsKeys, for Inspect, DiscardCorrupt and Settle, means that the partition is a mirror that
 	// can learn idempotency keys from its records again.
 	LearnsKeys bool

@@ -307,11 +307,6 @@ func (f *File) Close() error {
 		f.syncWritten()
 	}
 
-	if f.err == nil && f.table.newerRecords && !f.table.wal.inUse() {
-		f.rewrite() // drops the obsolete records
-		writeSyncMark(f.fs, f.dir, f.durable)
-	}
-
 	if errors.Is(f.err, errStateClosed) {
 		return f.err
 	}

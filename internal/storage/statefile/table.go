@@ -36,8 +36,6 @@ type stateTable struct {
 	// stopped is set if the last record is that of a clean stop.
 	stopped bool
 	claim   Position // see File.Claim; 0 if there is none
-	// newerRecords is set if the file has a WAL or doubt record, which a clean stop drops.
-	newerRecords bool
 }
 
 // activeIntent is an intent that was started and is not done.
@@ -89,7 +87,6 @@ func (t *stateTable) isRedundant(r stateRecord) bool {
 // apply applies the record with the given sequence. On error the groups are unchanged.
 func (t *stateTable) apply(r stateRecord, sequence uint64) error {
 	t.stopped = r.recordType == recordBoot && r.group&stoppedCleanly != 0
-	t.newerRecords = t.newerRecords || r.recordType == recordWAL || r.recordType == recordDoubt
 
 	switch r.recordType {
 	case recordNode:
