@@ -138,9 +138,12 @@ func decodeRecord(text []byte, headersMax int, r *Record) error {
 
 // isFromKcat reports whether the record has the form of kcat -J, which writes binary data into JSON
 // strings as it is. In any other record, invalid UTF-8 is text in a wrong encoding. kcat writes no
-// idempotency_key and no object of headers, whose bytes package json would replace.
+// idempotency_key and no nested object, whose bytes package json would replace.
 func (f *recordFields) isFromKcat() bool {
-	return f.Broker != nil && f.IdempotencyKey == nil && !bytes.HasPrefix(f.Headers, []byte("{"))
+	isText := func(field []byte) bool { return isNull(field) || field[0] == '"' }
+	wasRead := f.Broker != nil && f.Offset != nil
+	return wasRead && f.Payload != nil && isText(f.Payload) && isText(f.Key) &&
+		f.IdempotencyKey == nil && !bytes.HasPrefix(f.Headers, []byte("{"))
 }
 
 func (f *recordFields) decode(text []byte) error {
