@@ -45,6 +45,8 @@ func TestEachScriptCheckFailsOnItsOwn(t *testing.T) {
 		{"test/unused.js", "const unused = 1\n", "no-unused-vars"},
 		{"test/unused.py", "import os\n", "F401"},
 		{"test/no extension", "#!/bin/sh\nrm $1\n", "SC2086"},
+		{"test/types.ts", "export {}\n", "ends in .js"},
+		{"test/program", "#!/usr/bin/env -S node --trace-warnings\n", "ends in .js"},
 		{"internal/page/untyped.js", untypedJavaScript, "TS7006"},
 		{"examples/untyped.py", untypedPython, "no-untyped-def"},
 	} {
@@ -60,7 +62,9 @@ func TestScriptChecksSpareExemptFilesAndTheTypesOfTests(t *testing.T) {
 		exemptJavaScript:  "const unused = 1\n" + untypedJavaScript,
 		"test/untyped.js": untypedJavaScript,
 		"test/untyped.py": untypedPython,
-		"internal/httpserver/webui/page/typed.js": "import { twice } from './lib/dom.js'\n" +
+		"README.md":       "# Node.js: a title\n",
+		"internal/httpserver/webui/page/third_party/a.js": untypedJavaScript,
+		"internal/httpserver/webui/page/typed.js": "import './third_party/a.js'\nimport { twice } from './lib/dom.js'\n" +
 			"/** @param {number} n */\nexport function show(n) { document.title = twice(n).toFixed() }\n",
 	})
 	if err != nil {
