@@ -47,7 +47,8 @@ func (f *Fetch) Send(ctx context.Context, leader kmsg.Requestor) error {
 	return f.Complete(f.Request().RequestWith(ctx, leader))
 }
 
-// Request and Complete are the halves of Send, for a caller that needs the whole response.
+// Request builds the request of the reads. A caller that needs the whole response sends it itself, and
+// passes the result to Complete.
 func (f *Fetch) Request() *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxWaitMillis = int32(f.Wait.Milliseconds())

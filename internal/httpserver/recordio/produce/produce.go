@@ -300,8 +300,13 @@ var errProducerLost = errors.New("the producer state is lost")
 
 // isFinal reports whether another attempt would fail in the same way.
 func isFinal(err error) bool {
-	is := func(target error) bool { return errors.Is(err, target) }
-	return is(recordclient.ErrOutcomeUnknown) || is(recordclient.ErrKeyIgnored) || is(recordclient.ErrKeyConflict) || recordclient.IsFinal(err) && !is(errProducerLost)
+	switch {
+	case errors.Is(err, recordclient.ErrOutcomeUnknown), errors.Is(err, recordclient.ErrKeyIgnored), errors.Is(err, recordclient.ErrKeyConflict):
+		return true
+	case errors.Is(err, errProducerLost):
+		return false
+	}
+	return recordclient.IsFinal(err)
 }
 
 // lookupKey identifies the calls that can share a Metadata request.
