@@ -87,6 +87,7 @@ func TestProducerLinksNothingOfTheBroker(t *testing.T) {
 		"example.com/shop", modulePath + "/producer", modulePath + "/internal/base/", modulePath + "/internal/kafka/",
 		"github.com/twmb/franz-go/", "github.com/klauspost/compress", "github.com/pierrec/lz4/",
 		"software.sslmate.com/src/go-pkcs12", "github.com/pavlo-v-chernykh/keystore-go/", "golang.org/x/crypto/",
+		"golang.org/x/text/", // decodes password and certificate files
 	}
 	for _, path := range linked {
 		if !slices.ContainsFunc(allowed, func(prefix string) bool { return strings.HasPrefix(path, prefix) }) {

@@ -190,7 +190,7 @@ func TestEveryErrorHasACode(t *testing.T) {
 	declared := slices.Concat(
 		declaredErrors(t, "replication/raftgroup"), declaredErrors(t, "replication/partition"),
 		declaredErrors(t, "cluster/controller"), declaredErrors(t, "cluster/metadata"), declaredErrors(t, "server/errcode"),
-		declaredErrors(t, "consumergroup/consumer"))
+		declaredErrors(t, "consumergroup/consumer"), declaredErrors(t, "replication/keydedup"))
 	slices.Sort(declared)
 	if listed := slices.Sorted(maps.Keys(table)); !slices.Equal(declared, listed) {
 		t.Errorf("declared errors = %v\nwant this test's table %v", declared, listed)
