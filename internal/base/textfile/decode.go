@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"unicode/utf8"
 
@@ -37,8 +38,11 @@ func Decode(data []byte) ([]byte, error) {
 	if i := slices.IndexFunc(bytes.Split(text, []byte("\n")), IsBinary); i >= 0 {
 		return nil, fmt.Errorf("line %d: invalid UTF-8 or a NUL byte: %w", i+1, ErrEncoding)
 	}
-	return bytes.ReplaceAll(text, []byte("\n"+BOM), []byte("\n")), nil
+	return leadingBOMs.ReplaceAll(text, nil), nil
 }
+
+// leadingBOMs matches at the start of a line. Each empty file among joined ones adds a BOM.
+var leadingBOMs = regexp.MustCompile("(?m)^" + BOM + "+")
 
 // IsBinary reports whether data is anything other than text in UTF-8.
 func IsBinary(data []byte) bool { return !utf8.Valid(data) || bytes.IndexByte(data, 0) >= 0 }
@@ -65,14 +69,28 @@ func (d *decoder) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err er
 	nDst, nSrc, err = d.Transformer.Transform(dst, src, atEOF || isShortLine)
 	d.read += nSrc
 
-	// BOMOverride replaces invalid UTF-16 with U+FFFD, which valid input may contain too.
 	text := dst[:nDst]
-	if at := bytes.Index(text, []byte("\uFFFD")); at >= 0 && !isExact(text, src[:nSrc]) {
+	if at := firstInvalid(text, src[:nSrc]); at >= 0 {
 		line := d.lines + bytes.Count(text[:at], []byte("\n")) + 1
 		return at, nSrc, fmt.Errorf("line %d: invalid UTF-16: %w", line, ErrEncoding)
 	}
 	d.lines += bytes.Count(text, []byte("\n"))
 	return nDst, nSrc, err
+}
+
+// firstInvalid returns the position in text at which its source is not text in UTF-16, or -1. That is
+// also the result if the source has passed through unchanged.
+func firstInvalid(text, source []byte) int {
+	// BOMOverride replaces invalid UTF-16 with U+FFFD, which valid input may contain too.
+	if at := bytes.Index(text, []byte("\uFFFD")); at >= 0 && !isExact(text, source) {
+		return at
+	}
+
+	// No text has a NUL. UTF-32 and binary data can begin like UTF-16, and must not be converted.
+	if bytes.HasSuffix(source, text) {
+		return -1
+	}
+	return bytes.IndexByte(text, 0)
 }
 
 // isExact reports whether text encodes back to its source, which may begin with a BOM.

@@ -44,7 +44,7 @@ func TestDecodeRejectsWhatItCannotConvertExactly(t *testing.T) {
 		"a\n\nZ\xfcrich":                          "line 3: invalid UTF-8",
 		BOM + "a\n\xff":                           "line 2: invalid UTF-8",
 		le("a=1\r\n"):                             "line 1: invalid UTF-8 or a NUL",
-		"\xff\xfe\x00\x00a\x00\x00\x00":           "line 1: invalid UTF-8 or a NUL", // UTF-32
+		"\xff\xfe\x00\x00a\x00\x00\x00":           "line 1: invalid UTF-16", // UTF-32
 		le(BOM+"a\n") + "b":                       "line 2: invalid UTF-16",
 		le(BOM+"a") + "\x00\xd8":                  "line 1: invalid UTF-16",
 		be(BOM+"\uFFFD") + "\xdc\x00" + be("a\n"): "line 1: invalid UTF-16",
@@ -124,5 +124,11 @@ func TestLikelyMistakesInPropertiesGetAWarning(t *testing.T) {
 		if got, _ := ParseProperties(FormatProperties(map[string]string{"name": value})); got[0].Warning != "" {
 			t.Errorf("%s: got a warning about a generated file: %+v", value, got)
 		}
+	}
+}
+
+func TestDecodeDropsTheMarksOfEmptyFilesAmongJoinedOnes(t *testing.T) {
+	if got, err := Decode([]byte(BOM + BOM + "a\n" + BOM + BOM + "b\n")); err != nil || string(got) != "a\nb\n" {
+		t.Errorf("Decode = %q, %v, want the two lines without marks", got, err)
 	}
 }

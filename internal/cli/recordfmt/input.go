@@ -55,7 +55,7 @@ func (in *Input) TrimBOM(line []byte) []byte {
 	if in.isRaw() {
 		return line
 	}
-	return bytes.TrimPrefix(line, []byte(textfile.BOM))
+	return bytes.TrimLeft(line, textfile.BOM)
 }
 
 // Extras is what a line of JSON has besides a Kafka record.

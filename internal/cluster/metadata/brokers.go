@@ -98,7 +98,7 @@ func CheckRack(rack string) error {
 		return fmt.Errorf("rack of %d bytes, must be at most %d", len(rack), rackMax)
 	}
 	if i := firstUnprintable(rack); i >= 0 {
-		return fmt.Errorf("rack %q with %q at byte %d, must be printable ASCII", rack, rack[i], i)
+		return fmt.Errorf("rack %q with %q at byte %d, must be printable ASCII", rack, []rune(rack[i:])[0], i)
 	}
 	return nil
 }
@@ -115,7 +115,7 @@ func CheckHost(host string) error {
 	}
 	for i := range len(host) {
 		if c := host[i]; c <= ' ' || c > '~' {
-			return fmt.Errorf("host name %q with %q at byte %d, must be printable ASCII without spaces", host, c, i)
+			return fmt.Errorf("host name %q with %q at byte %d, must be printable ASCII without spaces", host, []rune(host[i:])[0], i)
 		}
 	}
 	return nil

@@ -80,7 +80,7 @@ func ParseRecord(text []byte, headersMax int, r *Record) error {
 // TrimLine removes the white space around a line, and the byte order mark with which each part of
 // joined files begins.
 func TrimLine(line []byte) []byte {
-	return bytes.TrimSpace(bytes.TrimPrefix(line, []byte(textfile.BOM)))
+	return bytes.TrimSpace(bytes.TrimLeft(line, textfile.BOM))
 }
 
 // recordFields has all fields of a record. A raw field is nil if it is missing, and is parsed once,
