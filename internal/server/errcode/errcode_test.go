@@ -110,6 +110,9 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"partition.ErrInterrupted":         {partition.ErrInterrupted, none},
 		"partition.ErrKeyless":             {partition.ErrKeyless, 87},
 		"partition.ErrHandedOver":          {partition.ErrHandedOver, 44},
+		"keydedup.ErrTooLarge":             {keydedup.ErrTooLarge, 10},
+		"keydedup.ErrSource":               {keydedup.ErrSource, 6},
+		"keydedup.ErrUnreplicated":         {keydedup.ErrUnreplicated, none}, // the partition replaces it
 		"keydedup.ErrKeyMissing":           {keydedup.ErrKeyMissing, 87},
 		"keydedup.ErrKeyConflict":          {keydedup.ErrKeyConflict, 87},
 		"partition.ErrNotJoined":           {partition.ErrNotJoined, 19},
