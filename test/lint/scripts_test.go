@@ -48,6 +48,7 @@ func TestEachScriptCheckFailsOnItsOwn(t *testing.T) {
 		{"test/types.ts", "export {}\n", "ends in .js"},
 		{"test/program", "#!/usr/bin/env -S node --trace-warnings\n", "ends in .js"},
 		{"internal/page/untyped.js", untypedJavaScript, "TS7006"},
+		{"tools/missing.js", "import { a } from './a.js'\na()\n", "TS2307"},
 		{"examples/untyped.py", untypedPython, "no-untyped-def"},
 	} {
 		out, err := checkScripts(t, map[string]string{c.file: c.text})
@@ -62,6 +63,7 @@ func TestScriptChecksSpareExemptFilesAndTheTypesOfTests(t *testing.T) {
 		exemptJavaScript:  "const unused = 1\n" + untypedJavaScript,
 		"test/untyped.js": untypedJavaScript,
 		"test/untyped.py": untypedPython,
+		"tools/typed.mjs": "import { Kafka } from 'kafkajs'\nimport { rmSync } from 'node:fs'\nrmSync(process.argv[2], Kafka)\n",
 		"README.md":       "# Node.js: a title\n",
 		"internal/httpserver/webui/page/third_party/a.js": untypedJavaScript,
 		"internal/httpserver/webui/page/typed.js": "import './third_party/a.js'\nimport { twice } from './lib/dom.js'\n" +
