@@ -14,6 +14,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
@@ -29,6 +30,8 @@ type Env struct {
 	FS vfs.FS
 	// Boot is the machine's boot ID.
 	Boot [16]byte
+	// Random gives a disk ID to a directory that has no identity file.
+	Random io.Reader
 	// Dial connects to another node, for RecoverMetadata. nil means TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
@@ -36,11 +39,12 @@ type Env struct {
 // directory is the data directory of a stopped node.
 type directory struct {
 	datadir.Dir
-	dial func(ctx context.Context, address string) (net.Conn, error)
+	random io.Reader
+	dial   func(ctx context.Context, address string) (net.Conn, error)
 }
 
 func newDirectory(env Env, path string) *directory {
-	return &directory{Dir: datadir.Dir{FS: env.FS, Path: path, Boot: env.Boot}, dial: env.Dial}
+	return &directory{Dir: datadir.Dir{FS: env.FS, Path: path, Boot: env.Boot}, random: env.Random, dial: env.Dial}
 }
 
 // finish closes the directory after a command that ended with err, and classifies the errors.
@@ -88,7 +92,7 @@ func (d *directory) lockAndReadTopics() (*metadata.View, error) {
 // raiseIdentity must precede every write of a command, which may use the formats of
 // metadata.VersionMin. The releases that cannot read them then reject the directory as a whole.
 func (d *directory) raiseIdentity() error {
-	return d.Identity.Finalize(metadata.VersionMin, d.State.Node().Cluster)
+	return d.Identity.Finalize(metadata.VersionMin, d.State.Node().Cluster, d.random)
 }
 
 // openForWriting opens the state file for a command that changes a stopped node.

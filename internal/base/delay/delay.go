@@ -9,13 +9,13 @@ import (
 
 // Sleep waits for d, and returns false if ctx has ended by then.
 func Sleep(ctx context.Context, d time.Duration) bool {
-	return SleepUnless(ctx, d, nil)
+	return SleepUnless(ctx, d, nil) //nolint:forbidigo // the rule applies to the callers
 }
 
 // SleepUnless is like Sleep, but also ends as soon as it receives from wake.
 func SleepUnless(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	select {
-	case <-time.After(d): //nolint:forbidigo // state machines may not call Sleep either
+	case <-time.After(d): //nolint:forbidigo // the rule applies to the callers
 	case <-wake:
 	case <-ctx.Done():
 	}

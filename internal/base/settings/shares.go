@@ -89,12 +89,6 @@ var deadLetterQueueSetting = Setting{
 	put:  func(v *Values, n int64) { v.DeadLetterQueue = n == 1 },
 }
 
-// isShareGroupSetting reports whether a name is that of a group setting for share groups.
-func isShareGroupSetting(name string) bool {
-	_, ofGroup := find(groups, name)
-	return ofGroup && !strings.HasPrefix(name, "consumer.")
-}
-
 var defaultShareOptions = func() ShareOptions {
 	var v Values
 	for _, s := range shareOptionSettings {

@@ -7,6 +7,7 @@
 package offlinecmd
 
 import (
+	"crypto/rand"
 	"errors"
 	"io"
 	"io/fs"
@@ -104,7 +105,7 @@ func inspect(env cmdutil.Env, dir string) (checkReport, error) {
 // offlineEnv returns what check-data and accept-loss need.
 func offlineEnv() (offline.Env, error) {
 	boot, err := broker.BootID()
-	return offline.Env{FS: vfs.InheritingOwner(), Boot: boot}, err
+	return offline.Env{FS: vfs.InheritingOwner(), Boot: boot, Random: rand.Reader}, err
 }
 
 // progressFS tracks how much of the segment files has been read, for check-data's status line.

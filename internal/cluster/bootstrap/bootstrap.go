@@ -196,10 +196,10 @@ func (i *Identity) Bootstrap(ctx context.Context, send RequestFunc) error {
 // createAlone creates the cluster of a single node.
 func (i *Identity) createAlone() (err error) {
 	next := identityRecord{Version: i.cfg.version(), Node: 1}
-	if next.Disk, err = i.randomID(); err != nil {
+	if next.Disk, err = randomID(i.cfg.Random); err != nil {
 		return err
 	}
-	if next.Cluster, err = i.randomID(); err != nil {
+	if next.Cluster, err = randomID(i.cfg.Random); err != nil {
 		return err
 	}
 	next.Disks = []metadata.ID{next.Disk}
@@ -342,7 +342,7 @@ func (i *Identity) createCluster(results []peerResult) (_ wait, err error) {
 			i.cfg.Self)), nil
 	}
 
-	if next.Cluster, err = i.randomID(); err != nil {
+	if next.Cluster, err = randomID(i.cfg.Random); err != nil {
 		return wait{}, err
 	}
 	return wait{}, i.write(next)

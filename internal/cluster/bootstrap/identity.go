@@ -142,7 +142,7 @@ func (i *Identity) Founders() []metadata.Founder {
 
 // Finalize durably raises the identity to a version, which cannot be undone. It does nothing the
 // second time. The state file must exist, and cluster is its cluster ID.
-func (i *Identity) Finalize(version metadata.Version, cluster [16]byte) (err error) {
+func (i *Identity) Finalize(version metadata.Version, cluster [16]byte, random io.Reader) (err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	next := i.record
@@ -150,7 +150,7 @@ func (i *Identity) Finalize(version metadata.Version, cluster [16]byte) (err err
 		return nil
 	}
 	if !next.bootstrapped() { // a single node, which has had no identity file
-		if next.Disk, err = i.randomID(); err != nil {
+		if next.Disk, err = randomID(random); err != nil {
 			return err
 		}
 		next.Cluster, next.Disks, next.Started = cluster, []metadata.ID{next.Disk}, true
@@ -193,9 +193,9 @@ func (i *Identity) read() identityRecord {
 }
 
 // randomID returns a random nonzero ID.
-func (i *Identity) randomID() (id metadata.ID, err error) {
+func randomID(random io.Reader) (id metadata.ID, err error) {
 	for id == (metadata.ID{}) {
-		if _, err := io.ReadFull(i.cfg.Random, id[:]); err != nil {
+		if _, err := io.ReadFull(random, id[:]); err != nil {
 			return id, fmt.Errorf("generate ID: %w", err)
 		}
 	}

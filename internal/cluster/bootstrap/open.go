@@ -1,7 +1,6 @@
 package bootstrap
 
 import (
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -194,7 +193,7 @@ func (i *Identity) openBlank(stored *identityRecord) (err error) {
 	if blank.Node == 0 {
 		blank = identityRecord{Version: version2}
 	}
-	if blank.Disk, err = i.randomID(); err != nil {
+	if blank.Disk, err = randomID(i.cfg.Random); err != nil {
 		return err
 	}
 	i.record = blank
@@ -234,7 +233,7 @@ func ReadIdentity(fsys vfs.FS, dir string) (*Identity, error) {
 	case err != nil:
 		return nil, err
 	}
-	i := &Identity{cfg: IdentityConfig{FS: fsys, Dir: dir, Random: rand.Reader}}
+	i := &Identity{cfg: IdentityConfig{FS: fsys, Dir: dir}}
 	i.setRecord(*record)
 	return i, nil
 }

@@ -22,7 +22,7 @@ func (i *Identity) ProbeSeeds(ctx context.Context, send RequestFunc) (identityru
 
 	// The probe carries a random disk ID. By it this process recognizes a probe that reaches
 	// itself, and does not take itself for a copy.
-	nonce, err := i.randomID()
+	nonce, err := randomID(i.cfg.Random)
 	if err != nil {
 		return identityrules.Probed{}, err
 	}

@@ -141,7 +141,7 @@ func (n *Node) finalizeIdentity(version metadata.Version) error {
 		return fmt.Errorf("node %d does not support cluster version %d", n.NodeID(), version)
 	}
 	if n.dir.Identity.Version() < version {
-		if err := n.dir.Identity.Finalize(version, n.dir.State.Node().Cluster); err != nil {
+		if err := n.dir.Identity.Finalize(version, n.dir.State.Node().Cluster, n.env.Random); err != nil {
 			return fmt.Errorf("finalize node %d: %w", n.NodeID(), err)
 		}
 		n.env.Logger.Info("finalized the data directory; older releases can no longer open it", "cluster_version", version)

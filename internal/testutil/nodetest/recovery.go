@@ -1,6 +1,7 @@
 package nodetest
 
 import (
+	"crypto/rand"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -14,7 +15,9 @@ import (
 )
 
 // OfflineEnv is Env for the commands that work on a stopped node.
-func OfflineEnv(fs vfs.FS, boot byte) offline.Env { return offline.Env{FS: fs, Boot: [16]byte{boot}} }
+func OfflineEnv(fs vfs.FS, boot byte) offline.Env {
+	return offline.Env{FS: fs, Boot: [16]byte{boot}, Random: rand.Reader}
+}
 
 // Confirmed accepts any plan of offline.DiscardCorrupt.
 func Confirmed(offline.DiscardPlan) error { return nil }
