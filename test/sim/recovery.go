@@ -61,6 +61,6 @@ var recoveryBugs = []testedBug{
 		{"if len(skipped) == 0 {", "if true {"},
 	}, "TestFinalizeSkipsNoNodeThatIsConnectedToAPeer"},
 	{"recovery: the version is committed before all nodes are finalized", nodeDir + "finalize.go", []edit{
-		{"for _, node := range peers {", "for _, node := range peers[:0] {"},
+		{"for _, node := range ready {", "for _, node := range ready[:0] {"},
 	}, "TestInterruptedFinalizeIsRepeated"},
 }
