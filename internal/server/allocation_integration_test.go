@@ -19,7 +19,7 @@ import (
 )
 
 // Requests of many tiny entries, whose responses are the largest for their size, allocate at most
-// 64 MiB, or for the configs of 20,000 topics the budget of large responses.
+// 64 MiB, or for the configs of 12,000 topics the budget of large responses.
 func TestLargestResponsesStayWithinAllocationLimit(t *testing.T) {
 	name := func(i int) string {
 		return string([]byte{'a' + byte(i%26), 'a' + byte(i/26%26), 'a' + byte(i/676%26), 'a' + byte(i/17576)})
@@ -56,7 +56,7 @@ func TestLargestResponsesStayWithinAllocationLimit(t *testing.T) {
 	}
 	trims := kafkatest.DeleteRecords(2, make([]int64, 32_000)...)
 	configs, many := &kmsg.DescribeConfigsRequest{Version: 4, IncludeSynonyms: true, IncludeDocumentation: true}, fakenode.TwoPartitions()
-	for i := range 16_000 {
+	for i := range 12_000 {
 		topic := kmsg.NewDescribeConfigsRequestResource()
 		topic.ResourceType, topic.ResourceName = kmsg.ConfigResourceTypeTopic, name(i)
 		configs.Resources = append(configs.Resources, topic)

@@ -47,7 +47,8 @@ func TestEveryAPIRejectsTooManyEntries(t *testing.T) {
 func TestEveryAPIHoldsOnlyReservedMemory(t *testing.T) {
 	// What these APIs add to the node's state cannot be told from what their requests hold.
 	storing := []wire.Key{wire.KeyProduce, wire.KeyFetch, wire.Key(kmsg.OffsetCommit), wire.Key(kmsg.JoinGroup), wire.KeyCreateTopics,
-		wire.Key(kmsg.AlterConfigs), wire.Key(kmsg.IncrementalAlterConfigs), wire.KeyCreatePartitions, wire.Key(kmsg.TxnOffsetCommit)}
+		wire.Key(kmsg.AlterConfigs), wire.Key(kmsg.IncrementalAlterConfigs), wire.KeyCreatePartitions, wire.Key(kmsg.TxnOffsetCommit),
+		wire.Key(kmsg.AlterClientQuotas), wire.Key(kmsg.AlterUserSCRAMCredentials), wire.Key(kmsg.AlterShareGroupOffsets)}
 	w := distinct(2000)
 	eachAPI(t, func(t *testing.T, key wire.Key, api sizedAPI) {
 		if slices.Contains(storing, key) {

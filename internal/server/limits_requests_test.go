@@ -269,10 +269,10 @@ var sizedAPIs = map[kmsg.Key]sizedAPI{
 		return &kmsg.AlterPartitionAssignmentsRequest{Topics: each(w.topics, func(t string) kmsg.AlterPartitionAssignmentsRequestTopic {
 			return kmsg.AlterPartitionAssignmentsRequestTopic{Topic: t, Partitions: partitions}
 		})}
-	}, perPartition, errcode.UnsupportedVersion},
+	}, perPartition, errcode.NoReassignmentInProgress},
 	kmsg.DescribeQuorum:   {func(workload) kmsg.Request { return &kmsg.DescribeQuorumRequest{} }, once, errcode.InvalidRequest},
 	kmsg.UpdateFeatures:   {func(workload) kmsg.Request { return &kmsg.UpdateFeaturesRequest{} }, once, errcode.InvalidRequest},
-	kmsg.UnregisterBroker: {func(workload) kmsg.Request { return &kmsg.UnregisterBrokerRequest{} }, once, errcode.UnsupportedVersion},
+	kmsg.UnregisterBroker: {func(workload) kmsg.Request { return &kmsg.UnregisterBrokerRequest{} }, once, errcode.BrokerIDNotRegistered},
 	kmsg.ListPartitionReassignments: {func(w workload) kmsg.Request {
 		return &kmsg.ListPartitionReassignmentsRequest{Topics: each(w.topics, func(t string) kmsg.ListPartitionReassignmentsRequestTopic {
 			return kmsg.ListPartitionReassignmentsRequestTopic{Topic: t, Partitions: w.partitions}
@@ -289,13 +289,13 @@ var sizedAPIs = map[kmsg.Key]sizedAPI{
 	}, once, errcode.GroupIDNotFound},
 	kmsg.DescribeClientQuotas: {func(workload) kmsg.Request { return &kmsg.DescribeClientQuotasRequest{Version: 1} }, once, errcode.None},
 	kmsg.AlterClientQuotas: {func(w workload) kmsg.Request {
-		return &kmsg.AlterClientQuotasRequest{Version: 1, Entries: each(w.groups, func(name string) kmsg.AlterClientQuotasRequestEntry {
+		return &kmsg.AlterClientQuotasRequest{Version: 1, Entries: each(w.topics, func(name string) kmsg.AlterClientQuotasRequestEntry {
 			return kmsg.AlterClientQuotasRequestEntry{
 				Entity: []kmsg.AlterClientQuotasRequestEntryEntity{{Type: "user", Name: &name}},
 				Ops:    []kmsg.AlterClientQuotasRequestEntryOp{{Key: "producer_byte_rate", Value: 1}},
 			}
 		})}
-	}, perGroup, errcode.UnsupportedVersion},
+	}, perTopic, errcode.None},
 	kmsg.SASLHandshake:    {func(workload) kmsg.Request { return &kmsg.SASLHandshakeRequest{Version: 1} }, once, errcode.IllegalSaslState},
 	kmsg.SASLAuthenticate: {func(workload) kmsg.Request { return &kmsg.SASLAuthenticateRequest{Version: 2} }, once, errcode.IllegalSaslState},
 	kmsg.DescribeUserSCRAMCredentials: {func(w workload) kmsg.Request {
@@ -307,7 +307,7 @@ var sizedAPIs = map[kmsg.Key]sizedAPI{
 		return &kmsg.AlterUserSCRAMCredentialsRequest{Upsertions: each(w.topics, func(name string) kmsg.AlterUserSCRAMCredentialsRequestUpsertion {
 			return kmsg.AlterUserSCRAMCredentialsRequestUpsertion{Name: name, Mechanism: 1, Iterations: 4096, Salt: []byte{1}, SaltedPassword: make([]byte, 32)}
 		})}
-	}, perTopic, errcode.UnsupportedVersion},
+	}, perTopic, errcode.None},
 	kmsg.ListConfigResources: {func(workload) kmsg.Request { return &kmsg.ListConfigResourcesRequest{Version: 0} }, once, errcode.None},
 	kmsg.DescribeCluster: {func(workload) kmsg.Request {
 		return &kmsg.DescribeClusterRequest{Version: 2, EndpointType: 1}

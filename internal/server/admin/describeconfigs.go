@@ -18,7 +18,7 @@ import (
 )
 
 // errDescribedTooLarge rejects the resources that do not fit in request.ResponseBytesMax. That
-// suffices for 20,000 topics with synonyms and documentation, and for 70,000 without.
+// suffices for 16,000 topics with synonyms and documentation.
 var errDescribedTooLarge = errors.New("response too large: request fewer resources at a time")
 
 // DescribeConfigs handles DescribeConfigs v0-4. It returns the requested configs, or all known ones
