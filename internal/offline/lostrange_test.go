@@ -41,6 +41,8 @@ func TestLostRangeSurvivesAnotherLossAndARestore(t *testing.T) {
 			nodetest.MustSucceed(t, l.Start(1))
 		}
 
+		l.wantLostRange("no loss", 1, lostrange.Range{})
+
 		lose(31)
 		l.wantLostRange("first loss", 1, lostrange.Of(ledgerStart, 32))
 		for offset := batch.Offset(ledgerEnd); offset < 2*ledgerEnd; offset++ {

@@ -2,15 +2,18 @@ package server_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
 // joinAsConsumer joins group g with the consumer protocol. An empty regex is none.
@@ -18,6 +21,21 @@ func joinAsConsumer(c *kafkatest.Client, regex string, topics ...string) *kmsg.C
 	return kafkatest.Ask[*kmsg.ConsumerGroupHeartbeatResponse](c, &kmsg.ConsumerGroupHeartbeatRequest{
 		Version: 1, Group: "g", MemberID: "m", RebalanceTimeoutMillis: 60_000,
 		SubscribedTopicNames: topics, SubscribedTopicRegex: &regex, Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{},
+	})
+}
+
+func TestLargeRegexIsRejectedWithAShortMessage(t *testing.T) {
+	servertest.RunWithGroups(t, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
+		if a := joinAsConsumer(c, "", "t"); a.ErrorCode != 0 {
+			t.Errorf("join without a regex = %+v, want success", a)
+		}
+
+		for _, regex := range []string{strings.Repeat("t", wire.StringBytesMax), strings.Repeat("(ab){1000}", 20)} {
+			a := joinAsConsumer(c, regex)
+			if a.ErrorCode != int16(errcode.InvalidRegularExpression) || len(*a.ErrorMessage) > errcode.MessageBytesMax {
+				t.Errorf("regex of %d bytes: code %d, want INVALID_REGULAR_EXPRESSION with a short message", len(regex), a.ErrorCode)
+			}
+		}
 	})
 }
 

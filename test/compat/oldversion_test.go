@@ -215,6 +215,46 @@ func TestNodeThatComesLateFollowsTheNewVersion(t *testing.T) {
 	})
 }
 
+// Metadata of version 1 has no disks or peer addresses, so the step takes them from an identity.
+func TestOldClusterRecordsItsFoundersAndAdmitsANode(t *testing.T) {
+	withOldData(t, "three-nodes-clean", func(c oldCluster) {
+		c.MustRestart(1, 2)
+		c.MustRestart(3)
+		for _, id := range c.IDs() {
+			identity, err := bootstrap.ReadIdentity(c.Disk(id), nodetest.Config.Dir)
+			nodetest.MustSucceed(c.T, err)
+			if got, _ := c.Node(1).Topics().Node(id); got.Disk != identity.Disk() || got.Address != c.Address(id) {
+				c.T.Errorf("node %d is recorded as %+v", id, got)
+			}
+		}
+
+		joiner := c.Launch(memfs.New(), node.Config{PeerAddress: "node4:9192", Join: c.Founders()})
+		defer joiner.Stop()
+		joiner.WantNode(4)
+	})
+}
+
+// A single node of version 1 has no identity file, and gets a peer listener only after a start
+// without one.
+func TestOldSingleNodeGetsAPeerListenerAfterItsFirstStart(t *testing.T) {
+	withOldData(t, "one-node-clean", func(c oldCluster) {
+		listening := node.Config{PeerAddress: "a:9192"}
+		if c.version == metadata.Version1 {
+			c.Launch(c.CopyOf(1), listening).WantError(bootstrap.ErrJoin, "once without --peer-listen")
+		}
+
+		c.StartAll()
+		crashed := c.Disk(1).(*memfs.FS).KillClone()
+		c.StopAll()
+
+		s := c.Launch(crashed, listening)
+		defer s.Stop()
+		if got := s.WantNode(1).Topics().Version(); got != metadata.VersionMin {
+			c.T.Errorf("cluster version = %d, want %d", got, metadata.VersionMin)
+		}
+	})
+}
+
 // A node that only others reach could take the entry under its old identity, so it is not skipped.
 func TestOldClusterSkipsNoNodeThatIsConnectedToAPeer(t *testing.T) {
 	withOldData(t, "three-nodes-clean", func(c oldCluster) {

@@ -59,6 +59,8 @@ func TestCheckRejectsConflictingSettings(t *testing.T) {
 		"group.consumer.session.timeout.ms=6s group.consumer.min.session.timeout.ms=6s": "",
 		"group.consumer.session.timeout.ms=6s":                                          "group.consumer.session.timeout.ms (6000) must be from",
 		"group.consumer.session.timeout.ms=5s group.consumer.min.session.timeout.ms=5s": "must be less than group.consumer.session.timeout.ms",
+		"group.share.partition.max.record.locks=5000":                                   "to group.share.max.partition.max.record.locks (4000)",
+		"group.share.min.session.timeout.ms=1 group.share.session.timeout.ms=2":         "must be less than",
 		"group.coordinator.rebalance.protocols=consumer":                                "must include classic",
 		"log.cleaner.min.compaction.lag.ms=2 log.cleaner.max.compaction.lag.ms=2":       "",
 		"log.cleaner.min.compaction.lag.ms=2 log.cleaner.max.compaction.lag.ms=1":       "max.compaction.lag.ms (1) must be at least min.compaction.lag.ms (2)",

@@ -13,7 +13,9 @@ func TestValuesInTwoPartsAreRead(t *testing.T) {
 		{"retention.ms", "-1", huge, huge},
 		{"log.retention.ms", "1", "0", "0"},
 		{"retention.bytes", "-1", "-5", "-5"},
+		{"log.retention.bytes", "1", "0", "0"},
 		{"segment.ms", "3153600000000", huge, huge},
+		{"log.roll.ms", "3153600000000", huge, huge},
 		{"max.message.bytes", "1024", "0", "0"},
 		{"message.max.bytes", "67108864", "2147483647", "2147483647"},
 		{"min.insync.replicas", "32767", "40000", "40000"},
@@ -22,6 +24,9 @@ func TestValuesInTwoPartsAreRead(t *testing.T) {
 		stored := map[string]string{c.name: c.stored, "exact:" + c.name: c.exact}
 		if got := Load(stored); !maps.Equal(got, map[string]string{c.name: c.want}) {
 			t.Errorf("%v is loaded as %v, want %s", stored, got, c.want)
+		}
+		if got, want := Defaults().ForTopic(stored), Defaults().ForTopic(map[string]string{c.name: c.want}); got != want {
+			t.Errorf("%v has the effect %+v, want %+v", stored, got, want)
 		}
 
 		delete(stored, c.name)

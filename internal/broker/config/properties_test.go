@@ -107,6 +107,8 @@ func TestUnsafeKafkaPropertiesAreErrors(t *testing.T) {
 		{"log.retention.hour=-1", "", "unknown setting log.retention.hour: did you mean log.retention.hours?"},
 		{"num.partition=3", "", "did you mean num.partitions?"},
 		{"group.share.delivery.count.limit=20", "", `invalid value "20"`},
+		{"group.share.max.share.sessions=", "", "group.share.max.share.sessions"},
+		{"errors.deadletterqueue.topic.name.prefix=a/b", "", "errors.deadletterqueue.topic.name.prefix"},
 		{"num.partitions=0", "", `num.partitions: invalid value "0"`},
 		{`log.dirs=C:\users`, "", "line 2: invalid escape"},
 	} {

@@ -15,10 +15,14 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/testutil/brokershim"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 )
 
 const createQueue = "group create w --share --topic t"
@@ -235,6 +239,24 @@ func TestGroupCreateDoesNotReplayRetries(t *testing.T) {
 		q.want(createQueue, 0)
 		q.work("w", "retry.w", 0, kgo.AckAccept)
 	})
+}
+
+// Apache Kafka is such a cluster.
+func TestGroupCreateChangesNothingInAClusterWithoutRetryBackoff(test *testing.T) {
+	t := mirrorTest{test}
+	addr := brokertest.Start(test, 1, smallInternalTopics).Addr(1)
+	shim := brokershim.Start(test, addr, brokershim.Edit(func(_ *kmsg.DescribeConfigsRequest, resp *kmsg.DescribeConfigsResponse) {
+		for i, r := range resp.Resources {
+			resp.Resources[i].Configs = slices.DeleteFunc(r.Configs, func(c kmsg.DescribeConfigsResponseResourceConfig) bool {
+				return c.Name == settings.ShareBackoffSetting
+			})
+		}
+	}))
+	t.want("topic create t -b "+addr, 0)
+
+	t.want(createQueue+" -b "+shim, exitFailure, "a queue needs OnceMQ")
+	t.want("topic list -b "+addr, 0, "!dlq", "!retry")
+	t.want(createQueue+" -b "+addr, 0, "is ready")
 }
 
 func TestGroupCreateFollowsThePrefixAndTheStartSetting(t *testing.T) {

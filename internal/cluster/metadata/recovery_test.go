@@ -85,3 +85,10 @@ func TestRetireDisksSparesNewerDisk(t *testing.T) {
 		})
 	}
 }
+
+func TestRetireDisksNeedsVersion3ToNameADisk(t *testing.T) {
+	c := newTestCluster(t, 3)
+	if got := MinVersion(c.View().RetireDisks(3)); got != Version3 {
+		t.Errorf("MinVersion of a command that names a disk = %d, want 3", got)
+	}
+}

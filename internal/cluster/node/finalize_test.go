@@ -42,6 +42,20 @@ func TestNewClusterVersion(t *testing.T) {
 	})
 }
 
+// Leaders choose what they write by the version, so no node may need a refresh to find it.
+func TestEveryNodeHasTheVersionWhenFinalizeReturns(t *testing.T) {
+	withOldestVersion(t, func(t *testing.T, c *nodetest.Cluster) {
+		_, follower, _ := c.Roles()
+		nodetest.MustSucceed(t, finalize(t, c.Node(follower)))
+
+		for _, n := range c.All() {
+			if version := n.Topics().Version(); version != metadata.VersionMax {
+				t.Errorf("node %d is still at version %d", n.NodeID(), version)
+			}
+		}
+	})
+}
+
 // Finalize changes nothing unless every node responds or is skipped. A skipped node follows when it
 // returns.
 func TestFinalizeWithoutDeadNode(t *testing.T) {

@@ -27,6 +27,12 @@ func (s *shard) wantStarts(topic string, want ...batch.Offset) {
 	}
 }
 
+// loadWithoutOrigins fails over to a log of cluster version 4, which has no records of origins.
+func (s *shard) loadWithoutOrigins() {
+	s.flush()
+	s.load(slices.DeleteFunc(s.log, func(r store.Record) bool { return r.KeyVersion() == originKind }))
+}
+
 func TestTopicThatIsNewerThanTheGroupStartsAtZero(t *testing.T) {
 	before := map[string]func(*shard){
 		"subscribed to a missing topic": func(s *shard) {
@@ -39,6 +45,12 @@ func TestTopicThatIsNewerThanTheGroupStartsAtZero(t *testing.T) {
 		},
 		"subscribed to the predecessor": func(s *shard) { s.beat("a", JoinEpoch, "t") },
 		"offset in the predecessor":     func(s *shard) { s.wantErr(s.alter("t", 1, 3), nil) },
+		"stored subscription without an origin": func(s *shard) {
+			s.deleteTopic("t")
+			epoch := s.beat("a", JoinEpoch, "t").Epoch
+			s.loadWithoutOrigins()
+			s.beat("a", epoch)
+		},
 	}
 	events := map[string]func(*shard){
 		"nothing":       func(*shard) {},
@@ -129,6 +141,7 @@ func TestCopiedGroupStartsAtZeroWhereItHasNoPosition(t *testing.T) {
 		"nothing":   func(*shard) {},
 		"sweep":     (*shard).sweep,
 		"heartbeat": func(s *shard) { s.beat("a", JoinEpoch, "t") },
+		"old log":   (*shard).loadWithoutOrigins,
 	}
 
 	for state, prepare := range before {

@@ -165,15 +165,17 @@ func TestUpdateFeaturesFinalizes(t *testing.T) {
 	})
 }
 
-// Kafka's features can be set only to the levels that they have.
+// Kafka's features can be set only to the levels that they have. A request with any other level
+// does not raise the cluster version either.
 func TestKafkaFeaturesAreFixed(t *testing.T) {
 	servertest.Run(t, request.Config{}, fakenode.ThreeNodes(), func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
 		for _, x := range []struct {
-			updates string
-			code    int16
+			updates              string
+			code, clusterVersion int16
 		}{
-			{"group.version=1 oncemq.version=6", 0}, {"share.version=2", 0}, {"eligible.leader.replicas.version=0", 0},
-			{"share.version=1", 95}, {"group.version=0", 95}, {"group.version=2", 95}, {"group.version=1 group.version=1", 42},
+			{"oncemq.version=6 share.version=1", 95, 5}, {"group.version=1 oncemq.version=6", 0, 6},
+			{"share.version=2", 0, 6}, {"eligible.leader.replicas.version=0", 0, 6},
+			{"share.version=1", 95, 6}, {"group.version=0", 95, 6}, {"group.version=2", 95, 6}, {"group.version=1 group.version=1", 42, 6},
 		} {
 			req := &kmsg.UpdateFeaturesRequest{Version: 2}
 			for update := range strings.FieldsSeq(x.updates) {
@@ -185,7 +187,7 @@ func TestKafkaFeaturesAreFixed(t *testing.T) {
 			for _, f := range versions.FinalizedFeatures {
 				levels[f.Name] = f.MaxVersionLevel
 			}
-			if code != x.code || levels["group.version"] != 1 || levels["share.version"] != 2 {
+			if code != x.code || levels["oncemq.version"] != x.clusterVersion || levels["group.version"] != 1 || levels["share.version"] != 2 {
 				t.Errorf("%+v: code %d, finalized levels %v", x, code, levels)
 			}
 		}

@@ -1,6 +1,7 @@
 package admin_test
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -244,6 +245,67 @@ func TestKeyScopeConfigs(t *testing.T) {
 			{orders, opSet, "dedup.by=content", excluded, "key 1:"},
 		})
 	})
+}
+
+func TestEveryRequestRejectsAValueOfALaterClusterVersion(t *testing.T) {
+	const (
+		change = "dedup.keys.max=-1"
+		want   = "40 " + change + ": this needs cluster version 6: upgrade all nodes, then run `oncemq cluster finalize`"
+	)
+	name, value, _ := strings.Cut(change, "=")
+	orders, node := configResource{ofTopic, "orders"}, fakenode.New()
+	node.AddTopic("orders", 1)
+
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
+		for _, validateOnly := range []bool{false, true} {
+			create := &kmsg.CreateTopicsRequest{Version: 7, ValidateOnly: validateOnly, Topics: []kmsg.CreateTopicsRequestTopic{{
+				Topic: "new", NumPartitions: 1, ReplicationFactor: 1, Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: name, Value: &value}},
+			}}}
+			row := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, create).Topics[0]
+
+			for path, got := range map[string]string{
+				"create":  fmt.Sprint(row.ErrorCode, " ", *cmp.Or(row.ErrorMessage, new(""))),
+				"replace": alter(c, orders, nil, validateOnly, change),
+				"set":     alter(c, orders, opSet, validateOnly, change),
+			} {
+				if got != want {
+					t.Errorf("%s, validate only %t: response %q, want %q", path, validateOnly, got, want)
+				}
+			}
+		}
+	})
+}
+
+// Old metadata stores retention.ms=2^63-1 as -1 and an exact value. If a change left the exact
+// value behind, a later -1 would be read as 2^63-1.
+func TestChangeRemovesBothPartsOfAStoredValue(t *testing.T) {
+	const huge = "9223372036854775807"
+	orders := configResource{ofTopic, "orders"}
+
+	for _, x := range []struct {
+		step   configStep
+		stored string
+	}{
+		{configStep{orders, opSet, "retention.ms=-1", "0", "-1 1:"}, "map[retention.ms:-1]"},
+		{configStep{orders, nil, "retention.ms=-1", "0", "-1 1:"}, "map[retention.ms:-1]"},
+		{configStep{orders, opDelete, "retention.ms=", "0", ""}, "map[]"},
+	} {
+		node := fakenode.New()
+		node.PlaceTopic("orders", [][]int32{{fakenode.ID}}, metadata.Settings{"retention.ms": "-1", "exact:retention.ms": huge})
+
+		servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
+			row := &kafkatest.Ask[*kmsg.DescribeConfigsResponse](c, describeRequest(4, orders)).Resources[0]
+			if got := formatConfig(row, "retention.ms"); !strings.HasPrefix(got, huge+" 1:") {
+				t.Errorf("retention.ms is described as %q, want %s", got, huge)
+			}
+
+			runConfigSteps(t, c, []configStep{x.step})
+			topic, _ := node.Topics().ByName("orders")
+			if got := fmt.Sprint(settings.WithoutEarlierDefaults(topic.Settings)); got != x.stored {
+				t.Errorf("after %s: stored settings = %s, want %s", x.step.change, got, x.stored)
+			}
+		})
+	}
 }
 
 func TestConnectionLimitConfigs(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -44,7 +45,14 @@ func TestOnlyAFailedRunKeepsItsDirectory(t *testing.T) {
 	} {
 		r := New("", io.Discard)
 		r.Seed, r.Dir = 7, filepath.Join(t.TempDir(), "data")
-		fakebroker.WantError(t, r.Do(func() error { return test(r) }), problem)
+		err := r.Do(func() error { return test(r) })
+		fakebroker.WantError(t, err, problem)
+		if err != nil && !strings.HasSuffix(err.Error(), "kept in "+r.Dir) {
+			t.Errorf("%q: error = %v, want one that names the directory", problem, err)
+		}
+		if r.Err() != nil && !errors.Is(err, harness.ErrViolated) {
+			t.Errorf("%q: error = %v, want ErrViolated", problem, err)
+		}
 		if _, err := os.Stat(r.Dir); (err == nil) != (problem != "") {
 			t.Errorf("%q: stat = %v", problem, err)
 		}
@@ -55,4 +63,15 @@ func TestExistingDirectoryIsRejected(t *testing.T) {
 	r := New("", io.Discard)
 	r.Dir = t.TempDir()
 	fakebroker.WantError(t, r.Do(func() error { return nil }), "exists")
+}
+
+func TestSeedIsRandomUnlessGiven(t *testing.T) {
+	r := New("", io.Discard)
+	flags := r.Flags()
+	if r.Seed == 0 {
+		t.Error("the default seed is 0")
+	}
+	if err := flags.Parse([]string{"--seed", "7"}); err != nil || r.Seed != 7 {
+		t.Errorf("seed = %d, %v, want 7", r.Seed, err)
+	}
 }

@@ -59,6 +59,8 @@ func TestReports(t *testing.T) {
 		{"sarama", "stored 2 2", false, 0, 0, "was not outstanding"},
 		{"sarama", `failed 1 "no luck"`, false, 0, 0, "no luck"},
 		{"sarama", "hello", false, 0, 0, "is not a report"},
+		{"sarama", "\n", false, 0, 0, "is not a report"},
+		{"sarama", "stored x 1", false, 0, 0, "is not a report"},
 		{"sarama", "stored 1", false, 0, 0, "is not a report"},
 	} {
 		t.Run(test.lines, func(t *testing.T) {
