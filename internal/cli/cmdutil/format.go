@@ -2,52 +2,80 @@ package cmdutil
 
 import (
 	"bufio"
-	"bytes"
-	"cmp"
 	"fmt"
 	"io"
 	"math"
 	"strings"
-	"text/tabwriter"
 	"time"
+	"unicode"
+
+	"golang.org/x/text/width"
 
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 )
 
-// columnMax is the length of the longest cell that sets its column's width; a topic name fits. The
-// columns start anew after a longer cell, so that one name does not pad all rows to kilobytes.
+// columnMax is the width of the widest cell that sets its column's width; a topic name fits. A
+// wider cell shifts only its own row, so that one long name does not pad all others to kilobytes.
 const columnMax = 256
 
-// Table collects rows and prints them as aligned columns. It escapes every cell.
-type Table struct{ text bytes.Buffer }
+// Table collects rows and prints them as aligned columns. It escapes every cell. Package tabwriter
+// would misalign wide characters, such as those of Chinese.
+type Table struct {
+	rows   [][]string
+	widths []int
+}
 
 // NewTable returns a table with the given column headings.
 func NewTable(head ...any) *Table {
-	t := new(Table)
+	t := &Table{widths: make([]int, len(head))}
 	t.Add(head...)
 	return t
 }
 
 // Add appends a row with one cell for each column.
 func (t *Table) Add(cells ...any) {
-	row, separator := make([]string, len(cells)), "\t"
+	row := make([]string, len(cells))
 	for i, cell := range cells {
 		row[i] = escape.Name(fmt.Sprint(cell))
-		if len(row[i]) > columnMax && i < len(cells)-1 {
-			separator = "  "
+		if w := displayWidth(row[i]); w <= columnMax {
+			t.widths[i] = max(t.widths[i], w)
 		}
 	}
-	t.text.WriteString(strings.Join(row, separator) + "\n")
+	t.rows = append(t.rows, row)
 }
 
 // Print writes the table and returns the first write error.
 func (t *Table) Print(w io.Writer) error {
-	out := bufio.NewWriter(w)
-	columns := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	_, err := columns.Write(t.text.Bytes())
-	return cmp.Or(err, columns.Flush(), out.Flush())
+	const spacing = 2
+	out := bufio.NewWriter(w) // keeps the first error for Flush
+	for _, row := range t.rows {
+		last := len(row) - 1
+		for i, cell := range row[:last] {
+			_, _ = out.WriteString(cell + strings.Repeat(" ", max(t.widths[i]-displayWidth(cell), 0)+spacing))
+		}
+		_, _ = out.WriteString(row[last] + "\n")
+	}
+	return out.Flush()
+}
+
+// displayWidth returns the number of terminal columns that printable text takes.
+func displayWidth(text string) (columns int) {
+	for _, r := range text {
+		if r <= unicode.MaxASCII {
+			columns++
+			continue
+		}
+		switch kind := width.LookupRune(r).Kind(); {
+		case unicode.In(r, unicode.Mn, unicode.Me): // combines with the previous character
+		case kind == width.EastAsianWide || kind == width.EastAsianFullwidth:
+			columns += 2
+		default:
+			columns++
+		}
+	}
+	return columns
 }
 
 // NumberOr formats *n, or returns none if n is nil.

@@ -6,19 +6,14 @@ import (
 	"time"
 )
 
-func TestTableEscapesAndAlignsCells(t *testing.T) {
+func TestTableAlignsByDisplayWidth(t *testing.T) {
 	long := strings.Repeat("x", columnMax+1)
 	rows := NewTable("NAME", "N")
-	for i, name := range []string{"é", "a\xffb", "a\tb", "a\f\n", long} {
+	for i, name := range []string{"日本語", "e\u0301", "a\xffb", "a\tb", long} {
 		rows.Add(name, i)
 	}
 	var out strings.Builder
-	want := `NAME      N
-é         0
-"a\xffb"  1
-"a\tb"    2
-"a\f\n"   3
-` + long + "  4\n"
+	want := "NAME      N\n日本語    0\ne\u0301         1\n" + `"a\xffb"  2` + "\n" + `"a\tb"    3` + "\n" + long + "  4\n"
 	if err := rows.Print(&out); err != nil || out.String() != want {
 		t.Errorf("table:\n%swant:\n%serror: %v", &out, want, err)
 	}
