@@ -182,8 +182,8 @@ func (c *Client) body(frame []byte, p pending) ([]byte, error) {
 // ReceiveFrame reads one frame and returns the bytes after its length field. It is for responses to
 // SendRaw and does not affect the queue of requests in flight.
 func (c *Client) ReceiveFrame() ([]byte, error) {
-	if err := c.conn.SetReadDeadline(time.Now().Add(c.opt.Timeout)); err != nil {
-		return nil, fmt.Errorf("set read deadline: %w", err)
+	if err := c.limitRead(); err != nil {
+		return nil, err
 	}
 	var head [4]byte
 	if _, err := io.ReadFull(c.reader, head[:]); err != nil {
@@ -200,11 +200,19 @@ func (c *Client) ReceiveFrame() ([]byte, error) {
 	return frame, nil
 }
 
-// AwaitClose waits for the broker to close the connection. It fails on timeout or if data arrives.
-func (c *Client) AwaitClose() error {
-	// A net.Pipe takes no deadline once its other end is closed.
+// limitRead sets the deadline of the next read. A net.Pipe takes none once its other end is closed,
+// which the read then reports as a socket would.
+func (c *Client) limitRead() error {
 	if err := c.conn.SetReadDeadline(time.Now().Add(c.opt.Timeout)); err != nil && !errors.Is(err, io.ErrClosedPipe) {
 		return fmt.Errorf("set read deadline: %w", err)
+	}
+	return nil
+}
+
+// AwaitClose waits for the broker to close the connection. It fails on timeout or if data arrives.
+func (c *Client) AwaitClose() error {
+	if err := c.limitRead(); err != nil {
+		return err
 	}
 	b, err := c.reader.ReadByte()
 	var timeout net.Error
