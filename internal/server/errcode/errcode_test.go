@@ -98,107 +98,110 @@ func declaredErrors(t *testing.T, dir string) []string {
 	return names
 }
 
+const none = Code(-99)
+
+// codeOfError has every exported error of the packages whose errors reach a handler.
+var codeOfError = map[string]struct {
+	err  error
+	code Code
+}{
+	"raftgroup.ErrNotLeader":           {raftgroup.ErrNotLeader, 6},
+	"partition.ErrTooLarge":            {partition.ErrTooLarge, 10},
+	"partition.ErrInterrupted":         {partition.ErrInterrupted, none},
+	"partition.ErrKeyless":             {partition.ErrKeyless, 87},
+	"partition.ErrHandedOver":          {partition.ErrHandedOver, 44},
+	"keydedup.ErrTooLarge":             {keydedup.ErrTooLarge, 10},
+	"keydedup.ErrSource":               {keydedup.ErrSource, 6},
+	"keydedup.ErrUnreplicated":         {keydedup.ErrUnreplicated, none}, // the partition replaces it
+	"keydedup.ErrKeyMissing":           {keydedup.ErrKeyMissing, 87},
+	"keydedup.ErrKeyConflict":          {keydedup.ErrKeyConflict, 87},
+	"partition.ErrNotJoined":           {partition.ErrNotJoined, 19},
+	"partition.ErrKeyedTopic":          {partition.ErrKeyedTopic, 87},
+	"partition.ErrEndedTransaction":    {partition.ErrEndedTransaction, 45},
+	"partition.ErrSequenceReused":      {partition.ErrSequenceReused, 45},
+	"keydedup.ErrKeysMixed":            {keydedup.ErrKeysMixed, 87},
+	"keydedup.ErrKeyRecords":           {keydedup.ErrKeyRecords, 87},
+	"keydedup.ErrTooManyKeys":          {keydedup.ErrTooManyKeys, 19},
+	"keydedup.ErrKeysBehind":           {keydedup.ErrKeysBehind, 19},
+	"keydedup.ErrKeysUnchecked":        {keydedup.ErrKeysUnchecked, 19},
+	"keydedup.ErrProbeLimit":           {keydedup.ErrProbeLimit, 19},
+	"keydedup.ErrConflictsUnwritten":   {keydedup.ErrConflictsUnwritten, 19},
+	"partition.ErrTimestamp":           {partition.ErrTimestamp, 32},
+	"partition.ErrInvalid":             {partition.ErrInvalid, 87},
+	"raftgroup.ErrOffline":             {raftgroup.ErrOffline, 56},
+	"partition.ErrCorrupt":             {partition.ErrCorrupt, 56},
+	"partition.ErrKeysCorrupt":         {partition.ErrKeysCorrupt, 56},
+	"partition.ErrDiskFull":            {partition.ErrDiskFull, 56},
+	"partition.ErrTooManyProducers":    {partition.ErrTooManyProducers, 19},
+	"partition.ErrNotEnoughReplicas":   {partition.ErrNotEnoughReplicas, 19},
+	"partition.ErrOriginalUnreadable":  {partition.ErrOriginalUnreadable, 20},
+	"raftgroup.ErrLeadershipLost":      {raftgroup.ErrLeadershipLost, 20},
+	"controller.ErrOutcomeUnknown":     {controller.ErrOutcomeUnknown, 7},
+	"partition.ErrCanceled":            {partition.ErrCanceled, 7},
+	"partition.ErrOutOfRange":          {partition.ErrOutOfRange, 1},
+	"errcode.ErrNoLeader":              {ErrNoLeader, 5},
+	"errcode.ErrElectionNotNeeded":     {ErrElectionNotNeeded, 84},
+	"errcode.ErrPreferredNotAvailable": {ErrPreferredNotAvailable, 80},
+	// depends on the dedupe decision
+	"partition.ErrRejected": {partition.ErrRejected, none},
+	// closes the connection
+	"raftgroup.ErrStopped":            {raftgroup.ErrStopped, none},
+	"raftgroup.ErrNewerLog":           {raftgroup.ErrNewerLog, none},     // stops the process
+	"raftgroup.ErrContradicted":       {raftgroup.ErrContradicted, none}, // wrapped in ErrOffline
+	"partition.ErrPostponed":          {partition.ErrPostponed, none},    // only for the cleaner
+	"metadata.ErrInvalidName":         {metadata.ErrInvalidName, 17},
+	"metadata.ErrTopicExists":         {metadata.ErrTopicExists, 36},
+	"metadata.ErrUnknownTopic":        {metadata.ErrUnknownTopic, 3},
+	"metadata.ErrInvalidPartitions":   {metadata.ErrInvalidPartitions, 37},
+	"metadata.ErrInvalidReplication":  {metadata.ErrInvalidReplication, 38},
+	"metadata.ErrInvalidAssignment":   {metadata.ErrInvalidAssignment, 39},
+	"metadata.ErrInvalidSetting":      {metadata.ErrInvalidSetting, 40},
+	"metadata.ErrNotFinalized":        {metadata.ErrNotFinalized, 35},
+	"metadata.ErrUnknownNode":         {metadata.ErrUnknownNode, 102},
+	"metadata.ErrConflict":            {metadata.ErrConflict, 60},
+	"metadata.ErrNoReassignment":      {metadata.ErrNoReassignment, 85},
+	"metadata.ErrMajorityAtRisk":      {metadata.ErrMajorityAtRisk, 44},
+	"metadata.ErrCannotRecover":       {metadata.ErrCannotRecover, 44},
+	"metadata.ErrInvalidCredential":   {metadata.ErrInvalidCredential, 93},
+	"metadata.ErrUnknownCredential":   {metadata.ErrUnknownCredential, 91},
+	"metadata.ErrTooManyACLs":         {metadata.ErrTooManyACLs, 44},
+	"errcode.ErrGroupDenied":          {ErrGroupDenied, 30},
+	"errcode.ErrTopicDenied":          {ErrTopicDenied, 29},
+	"consumer.ErrInvalidRequest":      {consumer.ErrInvalidRequest, 42},
+	"consumer.ErrFencedEpoch":         {consumer.ErrFencedEpoch, 110},
+	"consumer.ErrUnreleasedInstance":  {consumer.ErrUnreleasedInstance, 111},
+	"consumer.ErrUnsupportedAssignor": {consumer.ErrUnsupportedAssignor, 112},
+	"consumer.ErrStaleEpoch":          {consumer.ErrStaleEpoch, 113},
+	"consumer.ErrInvalidRegex":        {consumer.ErrInvalidRegex, 128},
+	"consumer.ErrCommitVersion":       {consumer.ErrCommitVersion, 35},
+	"consumer.ErrDisabled":            {consumer.ErrDisabled, 35},
+	"consumer.ErrNoTopics":            {consumer.ErrNoTopics, 14},
+	"metadata.ErrMirror":              {metadata.ErrMirror, 44},
+	"metadata.ErrLockOut":             {metadata.ErrLockOut, 44},
+	"metadata.ErrTooManyUsers":        {metadata.ErrTooManyUsers, 44},
+	"metadata.ErrDiskRetired":         {metadata.ErrDiskRetired, none}, // only between nodes
+	"errcode.ErrInvalidRequest":       {ErrInvalidRequest, 42},
+	// stops the process
+	"metadata.ErrNewerVersion":              {metadata.ErrNewerVersion, none},
+	"metadata.ErrInvalidTopicID":            {metadata.ErrInvalidTopicID, none},
+	"metadata.ErrInvalidNode":               {metadata.ErrInvalidNode, none},
+	"metadata.ErrInvalidCluster":            {metadata.ErrInvalidCluster, none},
+	"metadata.ErrClusterExists":             {metadata.ErrClusterExists, none},
+	"metadata.ErrNoCluster":                 {metadata.ErrNoCluster, none},
+	"metadata.ErrProducerIDBlocksExhausted": {metadata.ErrProducerIDBlocksExhausted, none},
+}
+
 // Every sentinel error of the packages below the server has a code, or is listed as having none.
 func TestEveryErrorHasACode(t *testing.T) {
-	const none = Code(-99)
-	table := map[string]struct {
-		err  error
-		code Code
-	}{
-		"raftgroup.ErrNotLeader":           {raftgroup.ErrNotLeader, 6},
-		"partition.ErrTooLarge":            {partition.ErrTooLarge, 10},
-		"partition.ErrInterrupted":         {partition.ErrInterrupted, none},
-		"partition.ErrKeyless":             {partition.ErrKeyless, 87},
-		"partition.ErrHandedOver":          {partition.ErrHandedOver, 44},
-		"keydedup.ErrTooLarge":             {keydedup.ErrTooLarge, 10},
-		"keydedup.ErrSource":               {keydedup.ErrSource, 6},
-		"keydedup.ErrUnreplicated":         {keydedup.ErrUnreplicated, none}, // the partition replaces it
-		"keydedup.ErrKeyMissing":           {keydedup.ErrKeyMissing, 87},
-		"keydedup.ErrKeyConflict":          {keydedup.ErrKeyConflict, 87},
-		"partition.ErrNotJoined":           {partition.ErrNotJoined, 19},
-		"partition.ErrKeyedTopic":          {partition.ErrKeyedTopic, 87},
-		"partition.ErrEndedTransaction":    {partition.ErrEndedTransaction, 45},
-		"partition.ErrSequenceReused":      {partition.ErrSequenceReused, 45},
-		"keydedup.ErrKeysMixed":            {keydedup.ErrKeysMixed, 87},
-		"keydedup.ErrKeyRecords":           {keydedup.ErrKeyRecords, 87},
-		"keydedup.ErrTooManyKeys":          {keydedup.ErrTooManyKeys, 19},
-		"keydedup.ErrKeysBehind":           {keydedup.ErrKeysBehind, 19},
-		"keydedup.ErrKeysUnchecked":        {keydedup.ErrKeysUnchecked, 19},
-		"keydedup.ErrProbeLimit":           {keydedup.ErrProbeLimit, 19},
-		"keydedup.ErrConflictsUnwritten":   {keydedup.ErrConflictsUnwritten, 19},
-		"partition.ErrTimestamp":           {partition.ErrTimestamp, 32},
-		"partition.ErrInvalid":             {partition.ErrInvalid, 87},
-		"raftgroup.ErrOffline":             {raftgroup.ErrOffline, 56},
-		"partition.ErrCorrupt":             {partition.ErrCorrupt, 56},
-		"partition.ErrKeysCorrupt":         {partition.ErrKeysCorrupt, 56},
-		"partition.ErrDiskFull":            {partition.ErrDiskFull, 56},
-		"partition.ErrTooManyProducers":    {partition.ErrTooManyProducers, 19},
-		"partition.ErrNotEnoughReplicas":   {partition.ErrNotEnoughReplicas, 19},
-		"partition.ErrOriginalUnreadable":  {partition.ErrOriginalUnreadable, 20},
-		"raftgroup.ErrLeadershipLost":      {raftgroup.ErrLeadershipLost, 20},
-		"controller.ErrOutcomeUnknown":     {controller.ErrOutcomeUnknown, 7},
-		"partition.ErrCanceled":            {partition.ErrCanceled, 7},
-		"partition.ErrOutOfRange":          {partition.ErrOutOfRange, 1},
-		"errcode.ErrNoLeader":              {ErrNoLeader, 5},
-		"errcode.ErrElectionNotNeeded":     {ErrElectionNotNeeded, 84},
-		"errcode.ErrPreferredNotAvailable": {ErrPreferredNotAvailable, 80},
-		// depends on the dedupe decision
-		"partition.ErrRejected": {partition.ErrRejected, none},
-		// closes the connection
-		"raftgroup.ErrStopped":            {raftgroup.ErrStopped, none},
-		"raftgroup.ErrNewerLog":           {raftgroup.ErrNewerLog, none},     // stops the process
-		"raftgroup.ErrContradicted":       {raftgroup.ErrContradicted, none}, // wrapped in ErrOffline
-		"partition.ErrPostponed":          {partition.ErrPostponed, none},    // only for the cleaner
-		"metadata.ErrInvalidName":         {metadata.ErrInvalidName, 17},
-		"metadata.ErrTopicExists":         {metadata.ErrTopicExists, 36},
-		"metadata.ErrUnknownTopic":        {metadata.ErrUnknownTopic, 3},
-		"metadata.ErrInvalidPartitions":   {metadata.ErrInvalidPartitions, 37},
-		"metadata.ErrInvalidReplication":  {metadata.ErrInvalidReplication, 38},
-		"metadata.ErrInvalidAssignment":   {metadata.ErrInvalidAssignment, 39},
-		"metadata.ErrInvalidSetting":      {metadata.ErrInvalidSetting, 40},
-		"metadata.ErrNotFinalized":        {metadata.ErrNotFinalized, 35},
-		"metadata.ErrUnknownNode":         {metadata.ErrUnknownNode, 102},
-		"metadata.ErrConflict":            {metadata.ErrConflict, 60},
-		"metadata.ErrNoReassignment":      {metadata.ErrNoReassignment, 85},
-		"metadata.ErrMajorityAtRisk":      {metadata.ErrMajorityAtRisk, 44},
-		"metadata.ErrCannotRecover":       {metadata.ErrCannotRecover, 44},
-		"metadata.ErrInvalidCredential":   {metadata.ErrInvalidCredential, 93},
-		"metadata.ErrUnknownCredential":   {metadata.ErrUnknownCredential, 91},
-		"metadata.ErrTooManyACLs":         {metadata.ErrTooManyACLs, 44},
-		"errcode.ErrGroupDenied":          {ErrGroupDenied, 30},
-		"errcode.ErrTopicDenied":          {ErrTopicDenied, 29},
-		"consumer.ErrInvalidRequest":      {consumer.ErrInvalidRequest, 42},
-		"consumer.ErrFencedEpoch":         {consumer.ErrFencedEpoch, 110},
-		"consumer.ErrUnreleasedInstance":  {consumer.ErrUnreleasedInstance, 111},
-		"consumer.ErrUnsupportedAssignor": {consumer.ErrUnsupportedAssignor, 112},
-		"consumer.ErrStaleEpoch":          {consumer.ErrStaleEpoch, 113},
-		"consumer.ErrInvalidRegex":        {consumer.ErrInvalidRegex, 128},
-		"consumer.ErrCommitVersion":       {consumer.ErrCommitVersion, 35},
-		"consumer.ErrDisabled":            {consumer.ErrDisabled, 35},
-		"consumer.ErrNoTopics":            {consumer.ErrNoTopics, 14},
-		"metadata.ErrMirror":              {metadata.ErrMirror, 44},
-		"metadata.ErrLockOut":             {metadata.ErrLockOut, 44},
-		"metadata.ErrTooManyUsers":        {metadata.ErrTooManyUsers, 44},
-		"metadata.ErrDiskRetired":         {metadata.ErrDiskRetired, none}, // only between nodes
-		"errcode.ErrInvalidRequest":       {ErrInvalidRequest, 42},
-		// stops the process
-		"metadata.ErrNewerVersion":              {metadata.ErrNewerVersion, none},
-		"metadata.ErrInvalidTopicID":            {metadata.ErrInvalidTopicID, none},
-		"metadata.ErrInvalidNode":               {metadata.ErrInvalidNode, none},
-		"metadata.ErrInvalidCluster":            {metadata.ErrInvalidCluster, none},
-		"metadata.ErrClusterExists":             {metadata.ErrClusterExists, none},
-		"metadata.ErrNoCluster":                 {metadata.ErrNoCluster, none},
-		"metadata.ErrProducerIDBlocksExhausted": {metadata.ErrProducerIDBlocksExhausted, none},
-	}
 	declared := slices.Concat(
 		declaredErrors(t, "replication/raftgroup"), declaredErrors(t, "replication/partition"),
 		declaredErrors(t, "cluster/controller"), declaredErrors(t, "cluster/metadata"), declaredErrors(t, "server/errcode"),
 		declaredErrors(t, "consumergroup/consumer"), declaredErrors(t, "replication/keydedup"))
 	slices.Sort(declared)
-	if listed := slices.Sorted(maps.Keys(table)); !slices.Equal(declared, listed) {
+	if listed := slices.Sorted(maps.Keys(codeOfError)); !slices.Equal(declared, listed) {
 		t.Errorf("declared errors = %v\nwant this test's table %v", declared, listed)
 	}
-	for name, x := range table {
+	for name, x := range codeOfError {
 		got, ok := Of(fmt.Errorf("wrapped: %w", x.err))
 		if x.code == none && (ok || got != UnknownServerError) || x.code != none && (!ok || got != x.code) {
 			t.Errorf("%s: code %d, %v; want %d", name, got, ok, x.code)
