@@ -1,7 +1,6 @@
 package raftlog
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -152,16 +151,6 @@ func stateContent(t testing.TB, fsys vfs.FS) (name string, content []byte) {
 	content, err = io.ReadAll(io.NewSectionReader(f, 0, math.MaxInt32))
 	must(t, errors.Join(err, f.Close()))
 	return name, content
-}
-
-// hasNewerRecords reports whether the state file has a WAL, void or doubt record.
-func hasNewerRecords(t testing.TB, fsys vfs.FS) bool {
-	const firstNewerType = 10
-	_, b := stateContent(t, fsys)
-	for len(b) > 0 && b[stateHeaderBytes] < firstNewerType {
-		b = b[(stateHeaderBytes+binary.BigEndian.Uint32(b[4:])+7)&^7:]
-	}
-	return len(b) > 0
 }
 
 // forceRewrite has the state file on a disk rewritten, by filling it with doubts about its first

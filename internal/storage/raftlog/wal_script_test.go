@@ -361,13 +361,13 @@ func (n *walNode) checkCrashes() {
 	n.check(n.mem.CrashClone(100, nil), [16]byte{0xff})
 }
 
-// checkNoWAL checks that the disk has neither WAL files nor WAL, void or doubt records.
+// checkNoWAL checks that the disk has no WAL files, and that the state file expects none.
 func (n *walNode) checkNoWAL() {
 	n.t.Helper()
-	_, _, err := statefile.Read(n.mem, stateDir, n.boot)
+	state, _, err := statefile.Read(n.mem, stateDir, n.boot)
 	must(n.t, err)
-	if names, err := n.mem.List(walDir); hasNewerRecords(n.t, n.mem) || len(names) > 0 {
-		n.t.Fatalf("after a clean stop: WAL records in the state file: %t, WAL files: %v, %v", hasNewerRecords(n.t, n.mem), names, err)
+	if names, err := n.mem.List(walDir); state.WALLayout().Files > 0 || len(names) > 0 {
+		n.t.Fatalf("after a clean stop: layout in the state file: %+v, WAL files: %v, %v", state.WALLayout(), names, err)
 	}
 }
 
