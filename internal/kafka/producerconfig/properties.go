@@ -155,7 +155,7 @@ func milliseconds(field func(*Config) *time.Duration, low, high int64) func(*Con
 }
 
 func setAcks(c *Config, value string) error {
-	acks, ok := map[string]Acks{"all": AcksAll, "-1": AcksAll, "1": AcksLeader, "0": AcksNone}[strings.ToLower(value)]
+	acks, ok := map[string]Acks{"all": AcksAll, "-1": AcksAll, "1": AcksLeader, "0": AcksNone}[value]
 	if !ok {
 		return errors.New("must be all, 1 or 0")
 	}
