@@ -75,7 +75,7 @@ func (e *remoteError) Unwrap() error { return e.kind }
 func (i *Identity) handleApplication(a *Application) []byte {
 	own := i.read()
 	var admission Admission
-	err := a.check(&own)
+	err := a.check(own)
 	if err == nil {
 		admission, err = i.cfg.Admit(*a)
 	}
@@ -208,14 +208,14 @@ func (a *applicant) prepare(cluster metadata.ID) (Application, error) {
 
 	a.found = cluster
 	if a.unsaved || a.failed != nil {
-		if err := a.write(a.record); err != nil {
+		if err := a.write(*a.read()); err != nil {
 			return Application{}, err
 		}
 	}
 
 	return Application{
 		Cluster:     cluster,
-		Disk:        a.record.Disk,
+		Disk:        a.read().Disk,
 		Address:     a.cfg.Self,
 		Node:        a.cfg.Node,
 		ReplaceOnly: len(a.cfg.Join) == 0,

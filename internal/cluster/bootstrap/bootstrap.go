@@ -252,7 +252,7 @@ func (i *Identity) queryPeers(ctx context.Context, send RequestFunc) []peerResul
 	// Only the reports from now on can make the responses of this round outdated; see adoptCluster.
 	i.mu.Lock()
 	i.blankReportedTo = firstFounderDisks{}
-	own := i.record
+	own := i.read()
 	i.mu.Unlock()
 
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -280,7 +280,7 @@ func (i *Identity) decide(results []peerResult) (waiting wait, apply bool, err e
 	defer i.mu.Unlock()
 
 	// A node that is no founder can only apply.
-	own := &i.record
+	own := i.read()
 	if own.Node == 0 {
 		return wait{}, true, nil
 	}
@@ -312,7 +312,7 @@ func (i *Identity) decide(results []peerResult) (waiting wait, apply bool, err e
 func (i *Identity) createCluster(results []peerResult) (_ wait, err error) {
 	// The cluster gets the disks of all founders, and the highest version that all of them support.
 	var missing []string
-	next := i.record
+	next := *i.read()
 	next.Version = i.cfg.version()
 	next.Disks = make([]metadata.ID, len(next.Founders))
 	next.Disks[next.Node-1] = next.Disk
@@ -350,7 +350,7 @@ func (i *Identity) createCluster(results []peerResult) (_ wait, err error) {
 
 // adoptCluster durably joins a cluster that was created with this disk. The caller holds mu.
 func (i *Identity) adoptCluster(from *identityRecord) (wait, error) {
-	next := i.record
+	next := *i.read()
 	switch {
 	case next.Node == 1:
 		// The first founder records a cluster before it reveals it, so it never has to learn of its

@@ -123,7 +123,7 @@ func (f *testNetwork) set(self string, i *Identity) {
 
 // reached gives a first founder the request from a peer without which it creates no cluster.
 func reached(first *Identity) *Identity {
-	peer := first.read()
+	peer := *first.read()
 	peer.Node = 2
 	first.HandleRequest(peer.encodeRequest(versionMax))
 	return first
@@ -408,7 +408,7 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		how(&r)
 		return mustMarshal(r)
 	}
-	long := append(second.record.encodeRequest(versionMax), make([]byte, identityBytesMax)...)
+	long := append(second.read().encodeRequest(versionMax), make([]byte, identityBytesMax)...)
 	for _, c := range []struct {
 		request []byte
 		want    string
@@ -417,10 +417,10 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		{nil, "unexpected end"},
 		{[]byte(`{"version":99}`), "by a newer version of oncemq: 99"},
 		{[]byte(`{"version":1,"color":1}`), "unknown field"},
-		{change(second.record, func(r *identityRecord) { r.Node = 4 }), "node 4 of 3 founders"},
-		{change(second.record, func(r *identityRecord) { r.Version, r.Node = versionMin, 1 }), "two nodes were started as founder 1"},
-		{change(second.record, func(r *identityRecord) { r.Version, r.Founders = versionMin, three[:2] }), "founder lists differ"},
-		{second.record.encodeRequest(versionMin - 1), "upgrade them together"},
+		{change(*second.read(), func(r *identityRecord) { r.Node = 4 }), "node 4 of 3 founders"},
+		{change(*second.read(), func(r *identityRecord) { r.Version, r.Node = versionMin, 1 }), "two nodes were started as founder 1"},
+		{change(*second.read(), func(r *identityRecord) { r.Version, r.Founders = versionMin, three[:2] }), "founder lists differ"},
+		{second.read().encodeRequest(versionMin - 1), "upgrade them together"},
 	} {
 		_, err := second.decodeResponse(first.HandleRequest(c.request), 1)
 		if err == nil || !strings.Contains(err.Error(), "request rejected") || !strings.Contains(err.Error(), c.want) {
@@ -434,10 +434,10 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 	}{
 		{long, "response of"},
 		{[]byte("{"), "malformed response"},
-		{change(second.record, func(r *identityRecord) { r.Disk = metadata.ID{} }), "invalid response"},
-		{change(second.record, func(r *identityRecord) { r.Node = 3 }), "identifies as founder 3"},
-		{change(second.record, func(r *identityRecord) { r.Founders = three[:2] }), "founder lists differ"},
-		{change(second.record, func(r *identityRecord) { r.Cluster, r.Disks = metadata.ID{1}, disks[:2] }), "2 disks for 3"},
+		{change(*second.read(), func(r *identityRecord) { r.Disk = metadata.ID{} }), "invalid response"},
+		{change(*second.read(), func(r *identityRecord) { r.Node = 3 }), "identifies as founder 3"},
+		{change(*second.read(), func(r *identityRecord) { r.Founders = three[:2] }), "founder lists differ"},
+		{change(*second.read(), func(r *identityRecord) { r.Cluster, r.Disks = metadata.ID{1}, disks[:2] }), "2 disks for 3"},
 	} {
 		if _, err := first.decodeResponse(c.resp, 2); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%.100q: err = %v, want %s", c.resp, err, c.want)
@@ -487,7 +487,7 @@ func TestBootstrapResumesAfterFullDisk(t *testing.T) {
 func FuzzMessages(f *testing.F) {
 	n := newTestNetwork(f, 10)
 	first, second := n.mustStart(memfs.New(), three[0]), n.mustStart(memfs.New(), three[1])
-	request := second.record.encodeRequest(versionMax)
+	request := second.read().encodeRequest(versionMax)
 	f.Add(request)
 	f.Add(first.HandleRequest(request))
 	f.Add([]byte(`{"version":1,"refused":"no"}`))

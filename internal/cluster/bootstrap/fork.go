@@ -19,21 +19,8 @@ func (i *Identity) Origin() [16]byte {
 	return cmp.Or(r.Origin, r.Cluster)
 }
 
-// Forked returns the cluster ID if the cluster is a fork. It does not wait for the disk.
-func (i *Identity) Forked() (id [16]byte, ok bool) {
-	if fork := i.fork.Load(); fork != nil {
-		return *fork, true
-	}
-	return id, false
-}
-
-// setRecord makes r the current record.
-func (i *Identity) setRecord(r identityRecord) {
-	i.record = r
-	if r.Origin != (metadata.ID{}) {
-		i.fork.Store(&r.Cluster)
-	}
-}
+// Forked reports whether the cluster is a fork.
+func (i *Identity) Forked() bool { return i.read().Origin != metadata.ID{} }
 
 // ForkID returns the cluster ID of the fork with a name, or the reason why there can be none.
 func (i *Identity) ForkID(name string) ([16]byte, error) {
@@ -58,7 +45,7 @@ func (i *Identity) Fork(name string) error {
 	origin := i.Origin()
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	next := i.record
+	next := *i.read()
 	next.Cluster, next.Origin = id, origin
 	return i.write(next)
 }

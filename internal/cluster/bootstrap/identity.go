@@ -48,11 +48,11 @@ type Identity struct {
 	cfg IdentityConfig
 	// probe is the random disk ID in the requests of ProbeSeeds.
 	probe atomic.Pointer[metadata.ID]
-	// fork is the cluster ID of a fork, or nil. Unlike record it is readable during a write.
-	fork atomic.Pointer[metadata.ID]
+	// record is replaced under mu once a change is durable. Readers take no lock, so that a slow
+	// disk does not hold up the responses to peers and clients.
+	record atomic.Pointer[identityRecord]
 
-	mu     iolock.Mutex
-	record identityRecord
+	mu iolock.Mutex
 	// unsaved means that record is blank, and that the file is missing or holds another blank one.
 	unsaved bool
 	// previousDisk is the disk ID in the file that an unsaved identity replaces, or zero.
@@ -71,10 +71,7 @@ type Identity struct {
 
 // Bootstrapped reports whether this node knows its cluster. Until then, Cluster and the disk IDs of
 // Peers are zero. A single node at cluster version 1 has no identity file and never knows it.
-func (i *Identity) Bootstrapped() bool {
-	r := i.read()
-	return r.bootstrapped()
-}
+func (i *Identity) Bootstrapped() bool { return i.read().bootstrapped() }
 
 // Cluster returns the cluster ID.
 func (i *Identity) Cluster() [16]byte { return i.read().Cluster }
@@ -92,10 +89,7 @@ func (i *Identity) Admitted() uint32 { return max(1, i.read().Admitted) }
 func (i *Identity) FounderCount() int { return max(1, len(i.read().Founders)) }
 
 // MultiNode reports whether the cluster has, or may have, other nodes.
-func (i *Identity) MultiNode() bool {
-	r := i.read()
-	return r.multiNode()
-}
+func (i *Identity) MultiNode() bool { return i.read().multiNode() }
 
 // Version returns the cluster version that a release must support to open the data directory.
 func (i *Identity) Version() metadata.Version { return metadata.Version(i.read().Version) }
@@ -145,7 +139,7 @@ func (i *Identity) Founders() []metadata.Founder {
 func (i *Identity) Finalize(version metadata.Version, cluster [16]byte, random io.Reader) (err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	next := i.record
+	next := *i.read()
 	if next.Version >= int(version) {
 		return nil
 	}
@@ -164,10 +158,10 @@ func (i *Identity) Finalize(version metadata.Version, cluster [16]byte, random i
 func (i *Identity) MarkGrown() error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.record.multiNode() {
+	if i.read().multiNode() {
 		return nil
 	}
-	next := i.record
+	next := *i.read()
 	next.Grown = true
 	return i.write(next)
 }
@@ -178,19 +172,16 @@ func (i *Identity) MarkGrown() error {
 func (i *Identity) MarkStarted() error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.record.Started {
+	if i.read().Started {
 		return nil
 	}
-	next := i.record
+	next := *i.read()
 	next.Started = true
 	return i.write(next)
 }
 
-func (i *Identity) read() identityRecord {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	return i.record
-}
+// read returns the current record, which the caller must not modify.
+func (i *Identity) read() *identityRecord { return i.record.Load() }
 
 // randomID returns a random nonzero ID.
 func randomID(random io.Reader) (id metadata.ID, err error) {
@@ -213,7 +204,7 @@ func (i *Identity) write(next identityRecord) error {
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
-	i.setRecord(next)
+	i.record.Store(&next)
 	i.unsaved = false
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/vfstest"
 )
@@ -23,7 +24,7 @@ func TestDirectoryMustMatchFounders(t *testing.T) {
 	member := memfs.New()
 	f := newTestNetwork(t, 6)
 	second := f.mustStart(member, three[1])
-	joined := second.record // before it has a state file
+	joined := *second.read() // before it has a state file
 	joined.Cluster, joined.Disks = metadata.ID{1}, []metadata.ID{{1}, joined.Disk, {3}}
 	setIdentityFile(t, member, encodeIdentity(&joined))
 	for _, c := range []struct {
@@ -156,6 +157,48 @@ func TestLostStateIsCorruption(t *testing.T) {
 		setIdentityFile(t, fs, blank)
 		if _, err := f.start(fs, three[0]); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("without the cluster ID: %v, want ErrCorrupt", err)
+		}
+	})
+}
+
+// A node reads its identity to respond to peers and clients, so a slow write must not hold up a
+// read. A change must not show before it is durable either.
+func TestIdentityIsReadableDuringEachWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var duringSync func()
+		disk := errfs.Wrap(memfs.New(), errfs.On(errfs.OpSyncDir, vfstest.Hook(func(errfs.Op) {
+			if duringSync != nil {
+				duringSync()
+			}
+		})))
+		if err := disk.MkdirAll("var/data"); err != nil {
+			t.Fatal(err)
+		}
+
+		f := newTestNetwork(t, 9)
+		cfg := f.config(disk, "", nil)
+		cfg.OldestVersion = true
+		i, err := OpenIdentity(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for _, write := range []func() error{
+			func() error { return i.Bootstrap(t.Context(), f.send) },
+			i.MarkStarted,
+			i.MarkGrown,
+			func() error { return i.Finalize(metadata.VersionMax, i.Cluster(), cfg.Random) },
+			func() error { return i.Fork("staging") },
+		} {
+			before := i.read()
+			duringSync = func() {
+				if got := i.read(); got != before {
+					t.Errorf("during the write: identity = %+v, want %+v", got, before)
+				}
+			}
+			if err := write(); err != nil || i.read() == before {
+				t.Errorf("write = %v, want a change of %+v", err, before)
+			}
 		}
 	})
 }

@@ -128,8 +128,8 @@ func (i *Identity) load(stored *identityRecord, used bool) error {
 	switch {
 	case used && stored == nil:
 		// Only a single node at cluster version 1 runs without an identity file.
-		i.record = identityRecord{Version: version1, Node: 1}
-		return cfg.checkFlags(&i.record, true)
+		i.record.Store(&identityRecord{Version: version1, Node: 1})
+		return cfg.checkFlags(i.read(), true)
 	case used && !stored.bootstrapped():
 		// A node records its cluster before it creates its state file.
 		return fmt.Errorf("%w: %s has a state file, but its identity has no cluster ID", ErrCorrupt, cfg.Dir)
@@ -137,8 +137,8 @@ func (i *Identity) load(stored *identityRecord, used bool) error {
 		return i.openBlank(stored)
 	}
 
-	i.setRecord(*stored)
-	if err := cfg.checkFlags(&i.record, true); err != nil {
+	i.record.Store(stored)
+	if err := cfg.checkFlags(i.read(), true); err != nil {
 		return err
 	}
 
@@ -181,10 +181,10 @@ func (i *Identity) openBlank(stored *identityRecord) (err error) {
 
 	switch {
 	case !cfg.hasSeeds():
-		i.record = identityRecord{Version: version1, Node: 1}
+		i.record.Store(&identityRecord{Version: version1, Node: 1})
 		return nil
 	case stored != nil && stored.matches(cfg):
-		i.record = *stored
+		i.record.Store(stored)
 		return nil
 	}
 
@@ -196,7 +196,7 @@ func (i *Identity) openBlank(stored *identityRecord) (err error) {
 	if blank.Disk, err = randomID(i.cfg.Random); err != nil {
 		return err
 	}
-	i.record = blank
+	i.record.Store(&blank)
 	i.unsaved = true
 
 	// The old identity stays on disk until the new one is needed, so that a mistyped founder list
@@ -234,7 +234,7 @@ func ReadIdentity(fsys vfs.FS, dir string) (*Identity, error) {
 		return nil, err
 	}
 	i := &Identity{cfg: IdentityConfig{FS: fsys, Dir: dir}}
-	i.setRecord(*record)
+	i.record.Store(record)
 	return i, nil
 }
 

@@ -113,10 +113,10 @@ func TestNewIdentityIsDurableBeforeItIsReported(t *testing.T) {
 		if err != nil {
 			continue
 		}
-		resp, err := first.decodeResponse(second.HandleRequest(first.record.encodeRequest(versionMax)), 2)
+		resp, err := first.decodeResponse(second.HandleRequest(first.read().encodeRequest(versionMax)), 2)
 		if err != nil {
 			rejections++
-			if resp, err = first.decodeResponse(second.HandleRequest(first.record.encodeRequest(versionMax)), 2); err != nil {
+			if resp, err = first.decodeResponse(second.HandleRequest(first.read().encodeRequest(versionMax)), 2); err != nil {
 				t.Fatalf("operation %d failed once: second request: %v", failing, err)
 			}
 		}
@@ -173,7 +173,7 @@ func (l *crashingFounder) runWithRandomLists(t *testing.T) {
 			_ = i.Bootstrap(running, l.net.send) // it may time out, fail to write or be rejected
 			<-running.Done()
 			l.net.set(l.self, nil)
-			record := i.read()
+			record := *i.read()
 			if member != nil && !bytes.Equal(encodeIdentity(member), encodeIdentity(&record)) {
 				t.Errorf("%s: identity = %+v, want %+v", what, record, *member)
 			}

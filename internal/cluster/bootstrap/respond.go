@@ -32,7 +32,7 @@ func (i *Identity) HandleRequest(b []byte) []byte {
 		return reject(err, "")
 	}
 
-	own := i.record.public()
+	own := i.read().public()
 	requester := &req.identityRecord
 	switch {
 	case own.bootstrapped():
@@ -66,7 +66,7 @@ func (i *Identity) respondToFounder(requester *identityRecord) []byte {
 	}
 	delete(i.lastRejection, requester.Node)
 
-	resp := i.record.public()
+	resp := i.read().public()
 	resp.Version = min(i.cfg.version(), requester.Version)
 	return mustMarshal(resp)
 }
@@ -104,11 +104,11 @@ func (i *Identity) checkRequester(requester *identityRecord) error {
 	switch {
 	case requester.Version < versionMin:
 		return fmt.Errorf("node %d runs %s", requester.Node, transport.OldReleaseAdvice)
-	case !slices.Equal(requester.Founders, i.record.Founders):
+	case !slices.Equal(requester.Founders, i.read().Founders):
 		return fmt.Errorf("founder lists differ: node %d has %s, node %d has %s",
-			requester.Node, formatFounders(requester.Founders), i.record.Node, formatFounders(i.record.Founders))
-	case requester.Node == i.record.Node:
-		return fmt.Errorf("two nodes were started as founder %d, %s", i.record.Node, i.cfg.Self)
+			requester.Node, formatFounders(requester.Founders), i.read().Node, formatFounders(i.read().Founders))
+	case requester.Node == i.read().Node:
+		return fmt.Errorf("two nodes were started as founder %d, %s", i.read().Node, i.cfg.Self)
 	}
 	return nil
 }
@@ -118,10 +118,10 @@ func (i *Identity) checkRequester(requester *identityRecord) error {
 func (i *Identity) ensureDurable(requester *identityRecord) error {
 	err := i.failed
 	if i.unsaved && requester.Node == 1 {
-		err = i.write(i.record)
+		err = i.write(*i.read())
 	}
 	if err != nil {
-		return fmt.Errorf("node %d failed to write its identity: %w", i.record.Node, err)
+		return fmt.Errorf("node %d failed to write its identity: %w", i.read().Node, err)
 	}
 	return nil
 }

@@ -140,10 +140,8 @@ func (d *Dir) ClusterID() string { return bootstrap.FormatClusterID(d.Cluster())
 // Cluster returns the ID by which peers, clients and backups know the cluster. In a fork it differs
 // from the one in the state file, which the stored data carries.
 func (d *Dir) Cluster() [16]byte {
-	if identity := d.Identity; identity != nil {
-		if id, ok := identity.Forked(); ok {
-			return id
-		}
+	if d.Identity != nil && d.Identity.Forked() {
+		return d.Identity.Cluster()
 	}
 	return d.State.Node().Cluster
 }
