@@ -17,6 +17,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -122,6 +123,14 @@ func (c oldCluster) startAndCollectCrashes() (points []crashPoint) {
 		disks = append(disks, disk.(*memfs.FS))
 	}
 
+	// The files of deleted topics do not count, because their removal may free the space for the step.
+	var partitionDirs []string
+	for group := range datadir.LiveGroups(storedView(c.T, disks[0].KillClone())) {
+		if group != datadir.MetadataGroup {
+			partitionDirs = append(partitionDirs, datadir.RelativeGroupDir(group))
+		}
+	}
+
 	var mu sync.Mutex
 	opened := false
 	for id, disk := range c.Disks() {
@@ -129,10 +138,10 @@ func (c oldCluster) startAndCollectCrashes() (points []crashPoint) {
 			mu.Lock()
 			defer mu.Unlock()
 
-			ofPartition := strings.Contains(op.Path, "/groups/") && !strings.Contains(op.Path, "/0000000000000000")
+			ofPartition := slices.ContainsFunc(partitionDirs, func(dir string) bool { return strings.Contains(op.Path, dir) })
 			if ofPartition && op.Kind == errfs.OpOpen && !opened {
 				opened = true
-				if got := storedVersion(c.T, disks[id-1].KillClone()); got != metadata.VersionMin {
+				if got := storedView(c.T, disks[id-1].KillClone()).Version(); got != metadata.VersionMin {
 					c.T.Errorf("node %d opens %s at cluster version %d", id, op.Path, got)
 				}
 			}
@@ -152,16 +161,19 @@ func (c oldCluster) startAndCollectCrashes() (points []crashPoint) {
 	c.StartAll()
 	c.wantServing(c.IDs()...)
 	c.StopAll()
+	if !opened {
+		c.T.Error("no node has opened a partition")
+	}
 	return points
 }
 
-// storedVersion returns the cluster version at the end of a stopped node's metadata log.
-func storedVersion(t *testing.T, disk vfs.FS) metadata.Version {
+// storedView returns the metadata at the end of a stopped node's log.
+func storedView(t *testing.T, disk vfs.FS) *metadata.View {
 	d := nodetest.DirOn(disk, 0)
 	nodetest.MustSucceed(t, errors.Join(d.ReadState(), d.ReadIdentity()))
 	view, err := d.ReadTopics()
 	nodetest.MustSucceed(t, errors.Join(err, d.Close()))
-	return view.Version()
+	return view
 }
 
 func TestOldDataOpensAfterACrashAtEachPointOfItsFirstStart(t *testing.T) {
@@ -179,7 +191,7 @@ func crashAtEachPoint(c oldCluster) {
 			c.SetBoot(id, byte(i%2)) // every second point is a power loss
 
 			// An older release must not get as far as a log that it cannot read.
-			identity, stored := identityVersion(c.T, disk), storedVersion(c.T, disk.KillClone())
+			identity, stored := identityVersion(c.T, disk), storedView(c.T, disk.KillClone()).Version()
 			if identity < stored {
 				c.T.Fatalf("point %d: node %d has an identity of version %d, and metadata of version %d", i, id, identity, stored)
 			}
@@ -302,11 +314,7 @@ func TestOldDataIsRecoveredWithoutAMajority(t *testing.T) {
 // The lost range is a frame of cluster version 5.
 func TestAcceptLossRaisesTheIdentityOfOldData(t *testing.T) {
 	withOldData(t, "one-node-clean", func(c oldCluster) {
-		d := nodetest.DirOn(c.CopyOf(1), 0)
-		nodetest.MustSucceed(c.T, errors.Join(d.ReadState(), d.ReadIdentity()))
-		view, err := d.ReadTopics()
-		nodetest.MustSucceed(c.T, errors.Join(err, d.Close()))
-		topic, _ := view.ByName("payments")
+		topic, _ := storedView(c.T, c.CopyOf(1)).ByName("payments")
 
 		corrupt := c.want.Topics["payments"].Partitions[0].Batches[1]
 		segment := nodetest.FilesOf(c.T, c.Disk(1), raftid.Group(topic.Partitions[0].Group), ".log")[0]
@@ -317,7 +325,7 @@ func TestAcceptLossRaisesTheIdentityOfOldData(t *testing.T) {
 
 		env := nodetest.OfflineEnv(c.Disk(1), 0)
 		declined := errors.New("declined")
-		_, err = offline.DiscardCorrupt(env, nodetest.Config.Dir, "payments", 0, func(offline.DiscardPlan) error { return declined }, nil)
+		_, err := offline.DiscardCorrupt(env, nodetest.Config.Dir, "payments", 0, func(offline.DiscardPlan) error { return declined }, nil)
 		if !errors.Is(err, declined) {
 			c.T.Fatalf("declined repair = %v", err)
 		}
