@@ -68,6 +68,11 @@ func (d *directory) discardWAL(confirm func(WALDiscardPlan) error) (plan WALDisc
 	if err := confirm(plan); err != nil {
 		return plan, err
 	}
+
+	// openForWriting would replay the corrupt WAL.
+	if err := d.raiseIdentity(); err != nil {
+		return plan, err
+	}
 	if _, err := d.OpenState(); err != nil {
 		return plan, err
 	}

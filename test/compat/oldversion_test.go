@@ -5,6 +5,7 @@ package compat_test
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path"
@@ -43,26 +44,30 @@ type oldCluster struct {
 // version 2. The later ones take the same path, and need the coordinators of a whole broker.
 func withOldData(t *testing.T, archive string, test func(oldCluster)) {
 	t.Parallel()
-	for i, release := range releases(t)[:2] {
-		t.Run(filepath.Base(release), func(t *testing.T) {
-			m, err := compat.ReadManifest(filepath.Join(release, archive+".json"))
-			nodetest.MustSucceed(t, err)
-			dir := unpack(t, filepath.Join(release, archive+".tar.gz"))
-
-			nodetest.InBubble(t, func(t *testing.T) {
-				c := oldCluster{Cluster: nodetest.NewCluster(t, m.Nodes), want: m, version: metadata.Version(i + 1)}
-				c.SetFounders(m.Founders)
-				defer c.StopAll()
-
-				for _, id := range c.IDs() {
-					c.SetDisk(id, load(t, filepath.Join(dir, compat.NodeDir(int(id)-1))))
-					c.Clock(id).Ahead.Store(int64(time.Until(m.StoppedAt) + time.Minute))
-				}
-				c.wantIdentities(c.version, c.IDs()...)
-				test(c)
-			})
-		})
+	for _, version := range []metadata.Version{metadata.Version1, metadata.Version2} {
+		t.Run(fmt.Sprint("version", version), func(t *testing.T) { withArchive(t, version, archive, test) })
 	}
+}
+
+// withArchive runs a test on an archive of the release that introduced a cluster version.
+func withArchive(t *testing.T, version metadata.Version, archive string, test func(oldCluster)) {
+	release := releases(t)[version-1]
+	m, err := compat.ReadManifest(filepath.Join(release, archive+".json"))
+	nodetest.MustSucceed(t, err)
+	dir := unpack(t, filepath.Join(release, archive+".tar.gz"))
+
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := oldCluster{Cluster: nodetest.NewCluster(t, m.Nodes), want: m, version: version}
+		c.SetFounders(m.Founders)
+		defer c.StopAll()
+
+		for _, id := range c.IDs() {
+			c.SetDisk(id, load(t, filepath.Join(dir, compat.NodeDir(int(id)-1))))
+			c.Clock(id).Ahead.Store(int64(time.Until(m.StoppedAt) + time.Minute))
+		}
+		c.wantIdentities(c.version, c.IDs()...)
+		test(c)
+	})
 }
 
 // load returns a disk on which a copy of a data directory is durable.
@@ -340,6 +345,23 @@ func TestAcceptLossRaisesTheIdentityOfOldData(t *testing.T) {
 		if lost := p.Status().Lost; lost.Empty() || int64(lost.Next) <= corrupt.Offset {
 			c.T.Errorf("lost range = %v, want one with offset %d", lost, corrupt.Offset)
 		}
+	})
+}
+
+// Discarding a WAL can write a lost range too. Cluster version 1 has no WAL.
+func TestAcceptLossOfAWALRaisesTheIdentityOfOldData(t *testing.T) {
+	withArchive(t, metadata.Version2, "one-node-killed", func(c oldCluster) {
+		for _, file := range []string{"00000000", "00000001", "00000002", "00000003"} {
+			nodetest.RewriteFile(c.T, c.Disk(1), path.Join(path.Dir(nodetest.FirstWALFile), file), func(b []byte) []byte {
+				b[100] ^= 1
+				return b
+			})
+		}
+
+		_, err := offline.DiscardWAL(nodetest.OfflineEnv(c.Disk(1), 0), nodetest.Config.Dir, nodetest.ConfirmedWAL)
+		nodetest.MustSucceed(c.T, err)
+		c.wantIdentities(metadata.VersionMin, 1)
+		c.StartAll()
 	})
 }
 
