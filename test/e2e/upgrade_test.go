@@ -55,7 +55,7 @@ func TestRollbackAndUpgradeUnderLoad(t *testing.T) {
 	c := startClusterWith(t, brokerproc.ClusterConfig{Binary: buildRelease(t, brokerproc.FirstRelease), Nodes: 3})
 	topic := replicatedTopic(t, c, nil)
 
-	// A node that skips the last release is told so, and keeps its directory as it was.
+	// A node that skips the last release is told so, and keeps its cluster version.
 	restartWith(t, c, 2, current)
 	eventually(t, func() (bool, string) {
 		return strings.Contains(c.Node(2).Output(), "upgrade them together"), "no advice to upgrade:\n" + c.Node(2).Output()
@@ -96,6 +96,27 @@ func TestRollbackAndUpgradeUnderLoad(t *testing.T) {
 	wantExit(t, c.Node(0), exitNewerFormat, "newer format")
 	restartWith(t, c, 0, current)
 	awaitFullISR(t, c, topic)
+}
+
+// A single node of the first release has no identity file. The last release must read the one that
+// the first start of this release creates.
+func TestRollbackAndUpgradeOfASingleNode(t *testing.T) {
+	t.Parallel()
+	b := ownBroker(t, brokerproc.Config{Binary: buildRelease(t, brokerproc.FirstRelease), Data: t.TempDir()})
+	mustRun(t, b, "", "topic", "create", "payments")
+
+	want := ""
+	for i, binary := range []string{oncemq(t), buildRelease(t, brokerproc.FifthRelease), oncemq(t)} {
+		record := fmt.Sprintln(i)
+		mustRun(t, b, record, "produce", "payments")
+		want += record
+
+		terminate(t, b)
+		b = ownBroker(t, brokerproc.Config{Binary: binary, Data: b.Config().Data})
+		if got := mustRun(t, b, "", "consume", "payments", "-e"); got != want {
+			t.Fatalf("after start %d: records = %q, want %q", i+1, got, want)
+		}
+	}
 }
 
 func wantClusterVersion(t *testing.T, c *brokerproc.Cluster, want metadata.Version) {
