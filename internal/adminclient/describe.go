@@ -89,8 +89,8 @@ type KeyStats struct {
 	// Conflicts is the number of records with a known key and another payload, whether dropped or
 	// rejected.
 	Conflicts int64 `json:"conflicts"`
-	// Totals counts the partition's acknowledged records since the cluster has version 3, and is absent
-	// before that. The counts survive failovers and restarts, and are part of backups.
+	// Totals counts the partition's acknowledged records. The counts survive failovers and restarts,
+	// and are part of backups.
 	Totals *KeyTotals `json:"totals,omitempty"`
 	// Spelling is the name of a header that the leader has ignored in the last 24 hours, because it
 	// differs from dedup.header in case. Set dedup.header.match=ignore-case.

@@ -26,7 +26,7 @@ type defaultsCase struct {
 	observe func(*defaultsTrial) string
 
 	safe   string // what this build must give
-	unsafe string // what release 0.5.0 gives, which proves that the case can fail
+	unsafe string // what FifthRelease gives, which proves that the case can fail
 }
 
 // The cases that would take days only read the setting. The tests of cluster/expiry and

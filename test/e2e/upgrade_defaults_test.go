@@ -8,7 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// Each case of TestDefaultsAreSafe must show its fault on release 0.5.0.
+// Each case of TestDefaultsAreSafe must show its fault on FifthRelease.
 func TestDefaultsOfFifthReleaseAreUnsafe(t *testing.T) {
 	t.Parallel()
 	released := buildRelease(t, brokerproc.FifthRelease)

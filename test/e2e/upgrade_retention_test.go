@@ -8,7 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// Release 0.5.0 stores a backdated payment, and is replaced before its next retention check. The
+// FifthRelease stores a backdated payment, and is replaced before its next retention check. The
 // payment stays before and after the cluster is finalized, and a rollback can read the log.
 func TestRollbackAndUpgradeKeepBackdatedPayment(t *testing.T) {
 	t.Parallel()

@@ -62,12 +62,12 @@ func releaseNextDeb(t *testing.T, deb string) string {
 	return dir + ".deb"
 }
 
-// A node that release 0.1.0 ran from its own unit moves to the deb, and keeps its records through an
+// A node that FirstRelease ran from its own unit moves to the deb, and keeps its records through an
 // upgrade, a removal and a purge.
 func TestReleaseDebKeepsConfigAndData(t *testing.T) {
 	h, deb := newReleaseHost(t), releaseFile(t, "_"+runtime.GOARCH+".deb")
 	binary, config, unit := h.root+"/usr/bin/oncemq", h.root+"/etc/oncemq.toml", h.root+"/usr/lib/systemd/system/oncemq.service"
-	const operatorConfig = "listen = \"0.0.0.0:9092\"\n[broker]\n" // the keys of the file of 0.1.0
+	const operatorConfig = "listen = \"0.0.0.0:9092\"\n[broker]\n" // the keys of that release's file
 	releaseWrite(t, config, operatorConfig)
 	old, err := brokerproc.BuildFirstRelease(t.Context(), t.TempDir())
 	if err != nil {

@@ -22,9 +22,8 @@ type createOptions struct {
 	json  bool
 }
 
-const createHelp = `Create a share group as a queue that keeps its failed records. The topics must exist, and the cluster
-needs version 5. A consumer group needs no creation. A retention limit does not wait for a queue, so
-it must outlast a backlog.
+const createHelp = `Create a share group as a queue that keeps its failed records. The topics must exist. A consumer
+group needs no creation. A retention limit does not wait for a queue, so it must outlast a backlog.
 
 The group starts at the earliest offset and reads committed records. It makes 10 attempts at a record,
 with delays from 5 s to 5 minutes, about 20 minutes in all. --config changes these settings; see

@@ -19,8 +19,8 @@ func enableCommand() *cobra.Command {
 	return switchCommand(true, "transactions are enabled", &cobra.Command{
 		Use:   "enable",
 		Short: "Turn transactions on for the cluster",
-		Long: `Set the cluster-wide setting transactions.enable to true. It takes effect at once, and needs cluster
-version 3; see "oncemq cluster finalize". Restart the applications whose transactions were rejected.
+		Long: `Set the cluster-wide setting transactions.enable to true. It takes effect at once. Restart the
+applications whose transactions were rejected.
 
 ` + cmdutil.ClientHelp,
 		Example: "  oncemq transaction enable -b broker1:9092",

@@ -1,8 +1,9 @@
 // Package peercall numbers the methods that nodes call on each other.
 //
-// To add a call, give it a number here, a case in Node.serve of package node, and a row in
-// docs/design/formats.md. During a rolling upgrade, a peer of the previous release responds with an
-// error. A call to the leader of a partition belongs in package leadercall instead.
+// To add a call, give it a number here, a row in docs/design/formats.md, and a case in Node.serve of
+// package node, or in Node.peerCalled if it needs no metadata. During a rolling upgrade, a peer of
+// the previous release responds with an error. A call to the leader of a partition belongs in
+// package leadercall instead.
 package peercall
 
 import (

@@ -97,8 +97,7 @@ func (l *Listener) Start(t *Transport) {
 // for its verdict.
 func (l *Listener) SetBlank(blank bool) { l.blank.Store(blank) }
 
-// Dialers returns the nodes that have dialed this one before Start. Those of a cluster at version 1,
-// which has only founders, are left out.
+// Dialers returns the nodes that have dialed this one before Start.
 func (l *Listener) Dialers() []identityrules.Dialer {
 	l.mu.Lock()
 	defer l.mu.Unlock()

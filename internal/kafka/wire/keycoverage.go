@@ -50,7 +50,7 @@ type KeyCounts struct {
 	// Expired means that the keys below Floor are older than the window, and Full that Max leaves no
 	// room for them.
 	Expired, Full bool
-	// Learns means that the partition is a mirror, and that the cluster version lets it learn keys.
+	// Learns means that the partition is a mirror, and so can learn keys.
 	Learns bool
 }
 

@@ -12,8 +12,6 @@ import (
 // Shares is a replica's API for share groups. It is safe for concurrent use. Only Progress and Export
 // block, so the caller must limit its requests in flight. One caller's requests are handled in call
 // order. A replica that does not lead ends them with share.ErrNotLeader, possibly within the call.
-//
-// No request may be made before the cluster has version 4.
 type Shares struct{ r *Replica }
 
 // Shares returns the replica's API for share groups.

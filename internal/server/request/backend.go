@@ -165,7 +165,7 @@ type Partition interface {
 	OpenTransactions(ctx context.Context) ([]txn.Open, error)
 	// LookUpKey returns where the confirmed leader holds an idempotency key, or nil if it does not.
 	LookUpKey(ctx context.Context, key []byte) (*keydedup.HeldKey, error)
-	// Shares must not be used before the cluster has version 4.
+	// Shares returns the API for share groups.
 	Shares() Shares
 	// Size returns the replica's size on disk in bytes.
 	Size() int64

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 )
 
-// The commits of the releases 0.1.0 to 0.5.0.
+// The commits of the releases that introduced the cluster versions 1 to 5.
 const (
 	FirstRelease  = "c1ec665"
 	SecondRelease = "0639203d"
@@ -16,7 +16,7 @@ const (
 	FifthRelease  = "b618ffbf"
 )
 
-// BuildFirstRelease compiles release 0.1.0 in dir, an absolute path, and returns the binary's path.
+// BuildFirstRelease compiles FirstRelease in dir, an absolute path, and returns the binary's path.
 // The working directory must be inside a clone that has the release's commit.
 func BuildFirstRelease(ctx context.Context, dir string) (string, error) {
 	return BuildCommit(ctx, FirstRelease, dir)
