@@ -17,12 +17,11 @@ import (
 // metadata yet. Without it, topics that are created concurrently would all go to the same nodes,
 // and could exceed their partition limits.
 type pendingPartitions struct {
-	// assigning is held from reading the loads until the new partitions are added.
-	assigning sync.Mutex
-	limitLog  sharedlimit.Log
-
+	// mu is held from reading the View until the new partitions are added. A range that was removed
+	// in between would be neither in that View nor here.
 	mu       sync.Mutex
 	assigned map[partitionRange]*pendingRange
+	limitLog sharedlimit.Log
 }
 
 // partitionRange names the partitions of a topic from index first on.
@@ -44,9 +43,8 @@ type pendingRange struct {
 	requests int
 }
 
+// add begins a request. The caller holds mu.
 func (p *pendingPartitions) add(key partitionRange, loads metadata.Loads, together bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
 	if p.assigned[key] == nil {
 		p.assigned[key] = &pendingRange{loads: loads, together: together}
 	}
@@ -65,9 +63,8 @@ func (p *pendingPartitions) remove(topic string, first int) {
 }
 
 // loads returns the loads of view, plus the pending partitions that it lacks, other than except.
+// The caller holds mu.
 func (p *pendingPartitions) loads(view *metadata.View, except partitionRange) metadata.Loads {
-	p.mu.Lock()
-	defer p.mu.Unlock()
 	loads := view.Loads()
 	for key, pending := range p.assigned {
 		if key == except || key.isIn(view) {
@@ -82,6 +79,7 @@ func (p *pendingPartitions) loads(view *metadata.View, except partitionRange) me
 
 // togetherLeaders counts the preferred leaders of the topics that are kept together, including the
 // pending ones other than except. topics counts each topic once, and partitions each partition.
+// The caller holds mu.
 func (p *pendingPartitions) togetherLeaders(view *metadata.View, except partitionRange) (topics, partitions metadata.Loads) {
 	topics, partitions = metadata.Loads{}, metadata.Loads{}
 	for _, t := range view.All() {
@@ -92,8 +90,6 @@ func (p *pendingPartitions) togetherLeaders(view *metadata.View, except partitio
 		}
 	}
 
-	p.mu.Lock()
-	defer p.mu.Unlock()
 	for key, pending := range p.assigned {
 		if !pending.together || key.first > 0 || key == except || key.isIn(view) {
 			continue
@@ -111,8 +107,8 @@ func (p *pendingPartitions) togetherLeaders(view *metadata.View, except partitio
 // would exceed their partition limit if the others suffice. The partitions are pending until the
 // caller calls pendingPartitions.remove.
 func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
-	n.pending.assigning.Lock()
-	defer n.pending.assigning.Unlock()
+	n.pending.mu.Lock()
+	defer n.pending.mu.Unlock()
 	view, key := n.Topics(), partitionRange{t.Name, first}
 	if err := n.checkReplicas(t, view.StayingBrokers()); err != nil {
 		return nil, err
