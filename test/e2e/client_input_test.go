@@ -34,7 +34,7 @@ func TestProduceFilesAsPeopleSaveThem(t *testing.T) {
 	future := time.Now().AddDate(1, 0, 0).UnixMilli()
 	for _, f := range []struct{ name, args, content, stored, stderr string }{
 		{"BOM, CRLF and blank lines", "-K : -Z", "\uFEFFa:40\r\nb:\r\n \t\r\nc:1\r2\n\n", "a=40/2;b=/-1;c=1\r2/3;", ""},
-		{"UTF-16", "", "\xff\xfe" + utf16LE("a\r\n\r\nb\r\n"), "=a/1;=/0;=b/1;", ""},
+		{"UTF-16", "", "\xff\xfe" + utf16LE("a\r\n\r\nb\r\n"), "=a/1;=/0;=b/1;", "converted to UTF-8"},
 		{"explicit delimiter", `-D \n`, "\xff\xfea\r\n \n", "=\xff\xfea\r/4;= /1;", ""},
 		{"JSON", "--json", "\uFEFF" + `{"key":"a","value":"1","headers":{"z":"till","a":2}}` + "\r\n\r\n" + `{"key":7,"payload":{"b": 40.00,"a":1}}`,
 			`a=1/1z=till,a=2;7={"b": 40.00,"a":1}/18;`, ""},

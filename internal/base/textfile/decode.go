@@ -47,6 +47,11 @@ var leadingBOMs = regexp.MustCompile("(?m)^" + BOM + "+")
 // IsBinary reports whether data is anything other than text in UTF-8.
 func IsBinary(data []byte) bool { return !utf8.Valid(data) || bytes.IndexByte(data, 0) >= 0 }
 
+// HasUTF16BOM reports whether NewDecoder converts the input that begins with data.
+func HasUTF16BOM(data []byte) bool {
+	return bytes.HasPrefix(data, []byte("\xff\xfe")) || bytes.HasPrefix(data, []byte("\xfe\xff"))
+}
+
 // NewReader applies NewDecoder to r.
 func NewReader(r io.Reader) io.Reader { return transform.NewReader(r, NewDecoder()) }
 

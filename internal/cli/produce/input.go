@@ -84,7 +84,11 @@ func (p *produceRun) scan(in io.Reader, visit func(*kgo.Record) error) error {
 	}
 	decoded := transform.NewWriter(blockWriter(write), decoder)
 	err := cmdutil.ReadBlocks(p.stop, in, func(block []byte) error {
-		p.read.Add(int64(len(block)))
+		isFirst := p.read.Add(int64(len(block))) == int64(len(block))
+		if isFirst && p.o.text && textfile.HasUTF16BOM(block) {
+			p.reportOnce("UTF-16", "the input begins with the byte order mark of UTF-16, so all of it is converted to UTF-8")
+		}
+
 		_, err := decoded.Write(block)
 		return err
 	})
