@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 )
 
 // avroWriter converts one JSON value to Avro.
@@ -332,6 +333,11 @@ func (w *avroWriter) missing(out []byte, t *avroType, defaultText string) ([]byt
 			return result, nil
 		}
 		return nil, w.errorf("it is missing, and has no default")
+	}
+
+	// The schema's parser has put this character in the place of half a surrogate pair.
+	if strings.ContainsRune(defaultText, utf8.RuneError) {
+		return nil, w.errorf("it is missing, and its default in the schema is not valid Unicode")
 	}
 
 	w.stepsLeft -= len(defaultText) / 16

@@ -41,6 +41,7 @@ func TestFileEncodesWithAndWithoutAPrefix(t *testing.T) {
 		"r.avsc":     record("R", `"long"`),
 		"bytes.avsc": decimal(2),
 		"types.avsc": "[" + record("n.A", `"int"`) + "," + record("n.B", `"A"`) + "]",
+		"half.avsc":  avroRecord(`{"name":"a","type":"string","default":"\ud800"}`),
 		"one.proto":  proto3("int32 a = 1;"),
 		"two.proto":  `syntax = "proto3"; package shop; import "one.proto"; message A { int32 a = 1; } message B { int32 b = 1; }`,
 	}
@@ -56,6 +57,7 @@ func TestFileEncodesWithAndWithoutAPrefix(t *testing.T) {
 		{path: "bytes.avsc", text: "0.07", want: longs(1) + "\x07"},
 		{path: "bytes.avsc", id: nine, text: "0.07", want: framed(9, "\x07")},
 		{path: "types.avsc", message: "n.B", text: `{"a":{"a":7}}`, want: longs(7)},
+		{path: "half.avsc", text: `{}`, want: "error: not valid Unicode"},
 		{path: "one.proto", text: `{"a":7}`, want: seven},
 		{path: "one.proto", text: `{"a":0}`, want: ""},
 		{path: "one.proto", id: nine, text: `{"a":7}`, want: framed(9, first+seven)},
