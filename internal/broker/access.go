@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -47,6 +48,10 @@ func (a FirstAdmin) create(ctx context.Context, env node.Env, n *node.Node) erro
 	if a.Name == "" {
 		return nil
 	}
+	if password := a.Password.Reveal(); strings.TrimSpace(password) != password {
+		env.Logger.Warn("the bootstrap password begins or ends with white space, which is part of it", "user", a.Name)
+	}
+
 	for n.Topics().Users() == nil {
 		command, err := a.command(env.Random)
 		if err == nil {

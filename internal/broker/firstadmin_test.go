@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/security/scram"
 	"github.com/oncemq/oncemq/internal/server/sasl"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 // saslCluster is three nodes, each with a SASL listener.
@@ -109,4 +110,20 @@ func TestUsersOfACluster(t *testing.T) {
 		client.Send(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("c=biws," + nonce + ",p=" + strings.Repeat("A", 43) + "=")})
 		client.WantClosed()
 	})
+}
+
+// An editor may have added the space, and clients remove it from their properties.
+func TestFirstAdminGetsAWarningOfWhiteSpaceInItsPassword(t *testing.T) {
+	for password, want := range map[string]int{"two words": 0, "hunter1 ": 1} {
+		synctest.Test(t, func(t *testing.T) {
+			var log logtest.Buffer
+			startOnPipes(t, 1, func(_ int, cfg *broker.Config) {
+				cfg.Logger = log.Logger()
+				cfg.FirstAdmin = broker.FirstAdmin{Name: "admin", Password: secret.New(password)}
+			})
+			if log.Count("ends with white space") != want || log.Count(password) > 0 {
+				t.Errorf("password %q: want %d warnings that do not show it:\n%s", password, want, log.String())
+			}
+		})
+	}
 }
