@@ -246,9 +246,9 @@ func CheckTopicName(name string) error {
 		return fmt.Errorf("%w: %d bytes, must be at most %d", ErrInvalidName, len(name), TopicNameMax)
 	}
 	for i := range len(name) {
-		if c := name[i]; !allowedInName(c) {
+		if !allowedInName(name[i]) {
 			return fmt.Errorf("%w: %q has %q at byte %d, must contain only ASCII letters, digits, '.', '_' and '-'",
-				ErrInvalidName, name, c, i)
+				ErrInvalidName, name, []rune(name[i:])[0], i)
 		}
 	}
 	return nil

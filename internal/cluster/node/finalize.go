@@ -113,7 +113,7 @@ func (n *Node) checkFinalize(ctx context.Context, version metadata.Version, with
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
 		case !slices.Contains(without, int32(node)):
-			return nil, reject("node %d does not respond to node %d; start it, or skip it with --without %[1]d", node, n.NodeID())
+			return nil, reject("node %d does not respond to node %d; start or upgrade it, or skip it with --without %[1]d", node, n.NodeID())
 		}
 	}
 	if len(ready)+1 <= (len(peers)+1)/2 {
@@ -144,7 +144,7 @@ func (n *Node) finalizeIdentity(version metadata.Version) error {
 		if err := n.dir.Identity.Finalize(version, n.dir.State.Node().Cluster, n.env.Random); err != nil {
 			return fmt.Errorf("finalize node %d: %w", n.NodeID(), err)
 		}
-		n.env.Logger.Info("finalized the data directory; older releases can no longer open it", "cluster_version", version)
+		n.env.Logger.Info("finalized the data directory; releases without this cluster version can no longer open it", "cluster_version", version)
 	}
 	if n.cluster.transport != nil {
 		n.cluster.transport.RequireProtocol(uint16(version))

@@ -85,7 +85,8 @@ const (
 	waitingToFinalize  = "waiting to finalize the cluster version"
 	waitingForMetadata = "waiting for the metadata, although all voters are connected"
 	metadataOffline    = "metadata replica is offline"
-	majorityRemedy     = "start those nodes; only if their disks are gone for good, see `oncemq help cluster recover`"
+	majorityRemedy     = "start those nodes, or if they run, see the earlier lines about their connections; " +
+		"only if their disks are gone for good, see `oncemq help cluster recover`"
 )
 
 // voterReach describes this node's connections to the voters of the metadata group.
