@@ -75,7 +75,7 @@ func ParseStart(text string, now time.Time) (r Range, err error) {
 }
 
 func (r *Range) parseStart(text string, now time.Time) (err error) {
-	switch text {
+	switch strings.ToLower(text) {
 	case "beginning", "earliest":
 		return nil
 	case "end", "latest":

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/spf13/cobra"
@@ -81,7 +82,7 @@ The command does not check whether groups have finished the records; see "oncemq
 
 // parseTrimOffset parses an offset or "end". Its errors are usage errors.
 func parseTrimOffset(text string) (int64, error) {
-	if text == "end" {
+	if strings.EqualFold(text, "end") {
 		return trimEnd, nil
 	}
 	n, err := strconv.ParseInt(text, 10, 64)

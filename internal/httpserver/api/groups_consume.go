@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -111,7 +112,8 @@ func consumeRecords(c *call) (any, error) {
 // offsetReset parses the parameter auto_offset_reset.
 func (c *call) offsetReset() (read.OffsetReset, error) {
 	text := c.query.Get("auto_offset_reset")
-	reset, ok := map[string]read.OffsetReset{"earliest": read.ResetEarliest, "latest": read.ResetLatest, "none": read.ResetNone}[text]
+	choices := map[string]read.OffsetReset{"earliest": read.ResetEarliest, "latest": read.ResetLatest, "none": read.ResetNone}
+	reset, ok := choices[strings.ToLower(text)]
 	if !ok && c.query.Has("auto_offset_reset") {
 		return reset, badRequest("invalid value %.100q for auto_offset_reset: must be earliest, latest or none", text)
 	}

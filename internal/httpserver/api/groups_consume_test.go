@@ -178,7 +178,7 @@ func TestConsumeRejectsInvalidRequests(t *testing.T) {
 	} {
 		s.send("POST", "offsets", "", head+`"offsets":`+offsets+"}").want(t, status, nil)
 	}
-	s.get("auto_offset_reset=none").wantError(t, 409, "NO_OFFSET_FOR_PARTITION")
+	s.get("auto_offset_reset=NONE").wantError(t, 409, "NO_OFFSET_FOR_PARTITION")
 }
 
 // beforeCommit returns a script that calls f once, after the checks of a commit and before the

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -50,7 +51,7 @@ func (q *resetRequest) parse(now time.Time) (r adminclient.Reset, err error) {
 		return r, badRequest("partitions cannot be combined with offsets")
 	case len(q.Offsets)+len(q.Partitions) == 0 && (q.Offsets != nil || q.Partitions != nil):
 		return r, badRequest("the list of partitions is empty")
-	case q.To != nil && *q.To != "start": // which the zero range selects
+	case q.To != nil && !strings.EqualFold(*q.To, "start"): // which the zero range selects
 		if r.To, err = offsetspec.ParseStart(*q.To, now); err != nil {
 			return r, badRequest("invalid value %.100q for to: must be start, end, an offset, -N or s@TIME", *q.To)
 		}

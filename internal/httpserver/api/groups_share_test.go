@@ -55,7 +55,7 @@ func TestShareGroupIsListedDescribedResetAndDeleted(t *testing.T) {
 	commit := fmt.Sprintf(`{"topic":%q,"topic_id":%q,"offsets":[{"partition":0,"offset":1}]}`, topic, adminclient.FormatTopicID(topics[topic].ID))
 	c.do(t, "POST", path+"/offsets", commit).wantError(t, 409, "INCONSISTENT_GROUP_PROTOCOL")
 
-	reset("queue-workers", `"to":"start"`).want(t, 200, new(any))
+	reset("queue-workers", `"to":"START"`).want(t, 200, new(any))
 	wantText(path, `"lag":8,"locked":0,"member_count":0`)
 	c.do(t, "DELETE", path, "").want(t, 200, new(any))
 	c.do(t, "GET", path, "").wantError(t, 404, "GROUP_ID_NOT_FOUND")

@@ -115,7 +115,7 @@ func (c *call) schemas() (*schemaregistry.Decoder, error) {
 
 // recordStart parses the parameter from.
 func recordStart(text string, now time.Time) (scan.Start, error) {
-	if text == "start" {
+	if strings.EqualFold(text, "start") {
 		return scan.Start{Kind: scan.StartFirst}, nil
 	}
 	// The plus sign of a zone arrives as a space unless the client has escaped it.
