@@ -17,8 +17,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
-// Request sends a request about users or ACLs, which a cluster serves only once it is finalized.
-// node is a client or one of its brokers.
+// Request sends a request about users, ACLs or quotas, and says so if the broker lacks its API. node
+// is a client or one of its brokers.
 func Request[Response kmsg.Response](ctx context.Context, node kmsg.Requestor, req kmsg.Request) (resp Response, err error) {
 	response, err := node.Request(ctx, req)
 	if err != nil {
@@ -27,11 +27,7 @@ func Request[Response kmsg.Response](ctx context.Context, node kmsg.Requestor, r
 			return resp, Simplify(err)
 		}
 
-		advice := ": upgrade all nodes, then run `oncemq cluster finalize`"
-		if kversion.FromApiVersionsResponse(offered).HasKey(int16(kmsg.EndTxn)) { // so no upgrade of OnceMQ would help
-			advice = ""
-		}
-		return resp, fmt.Errorf("the broker does not support %s%s", kmsg.NameForKey(req.Key()), advice)
+		return resp, fmt.Errorf("the broker does not support %s", kmsg.NameForKey(req.Key()))
 	}
 	return response.(Response), nil
 }
@@ -148,3 +144,56 @@ func (c *Client) ListQuotas(ctx context.Context, node kmsg.Requestor, req kmsg.D
 	slices.SortFunc(list, func(a, b EntityQuotas) int { return cmp.Compare(a.Name(), b.Name()) })
 	return list, nil
 }
+
+// CreateACLs creates ACLs with one request, and returns an error, or nil, for each.
+func CreateACLs(ctx context.Context, node kmsg.Requestor, acls []adminapi.ACL) (results []error, err error) {
+	req := kmsg.NewPtrCreateACLsRequest()
+	for _, a := range acls {
+		req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
+			ResourceType: a.Type, ResourceName: a.Name, ResourcePatternType: a.Pattern,
+			Principal: a.Principal, Host: a.Host, Operation: a.Operation, PermissionType: a.Permission,
+		})
+	}
+	resp, err := Request[*kmsg.CreateACLsResponse](ctx, node, req)
+	if err != nil {
+		return nil, err
+	}
+	if len(resp.Results) != len(acls) {
+		return nil, ErrMissingResult
+	}
+
+	for _, r := range resp.Results {
+		results = append(results, CodeError(r.ErrorCode, r.ErrorMessage))
+	}
+	return results, nil
+}
+
+// DeleteACLs is like CreateACLs. Each ACL becomes a filter that matches no other one.
+func DeleteACLs(ctx context.Context, node kmsg.Requestor, acls []adminapi.ACL) (results []error, err error) {
+	req := kmsg.NewPtrDeleteACLsRequest()
+	for _, a := range acls {
+		req.Filters = append(req.Filters, kmsg.DeleteACLsRequestFilter{
+			ResourceType: a.Type, ResourceName: &a.Name, ResourcePatternType: a.Pattern,
+			Principal: &a.Principal, Host: &a.Host, Operation: a.Operation, PermissionType: a.Permission,
+		})
+	}
+	resp, err := Request[*kmsg.DeleteACLsResponse](ctx, node, req)
+	if err != nil {
+		return nil, err
+	}
+	if len(resp.Results) != len(acls) {
+		return nil, ErrMissingResult
+	}
+
+	for _, r := range resp.Results {
+		err := CodeError(r.ErrorCode, r.ErrorMessage)
+		for _, match := range r.MatchingACLs {
+			err = cmp.Or(err, CodeError(match.ErrorCode, match.ErrorMessage))
+		}
+		results = append(results, err)
+	}
+	return results, nil
+}
+
+// ACLChange is CreateACLs or DeleteACLs.
+type ACLChange func(context.Context, kmsg.Requestor, []adminapi.ACL) ([]error, error)

@@ -227,7 +227,7 @@ func (o aclOptions) create(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 		}
 		return o.printChanged(env, a, "created")
 	}
-	if err := changeACLs(ctx, c, list, "created", createACLs, report); err != nil {
+	if err := changeACLs(ctx, c, list, "created", adminclient.CreateACLs, report); err != nil {
 		return err
 	}
 	if s := o.selection; s.consume && s.permission == kmsg.ACLPermissionTypeAllow && !s.has(kmsg.ACLResourceTypeGroup) {
@@ -268,7 +268,7 @@ func (o aclOptions) delete(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 			return err
 		}
 	}
-	return changeACLs(ctx, c, list, "deleted", deleteACLs, func(a adminapi.ACL) error { return o.printChanged(env, a, "deleted") })
+	return changeACLs(ctx, c, list, "deleted", adminclient.DeleteACLs, func(a adminapi.ACL) error { return o.printChanged(env, a, "deleted") })
 }
 
 // printChanged prints an ACL that was changed. done is a past participle.
@@ -280,14 +280,13 @@ func (o aclOptions) printChanged(env cmdutil.Env, a adminapi.ACL, done string) e
 }
 
 // changeACLs calls change for each page of list, and report for each ACL that succeeded. It returns
-// the failures. change returns an error for each ACL, or one for all. done is a past participle.
-func changeACLs(ctx context.Context, c *cmdutil.Connection, list []adminapi.ACL, done string, change func(context.Context, *cmdutil.Connection, []adminapi.ACL) ([]error, error), report func(adminapi.ACL) error) error {
+// the failures. done is a past participle.
+func changeACLs(ctx context.Context, c *cmdutil.Connection, list []adminapi.ACL, done string, change adminclient.ACLChange, report func(adminapi.ACL) error) error {
 	var failed adminclient.Failures
 	for page := range slices.Chunk(list, aclsPerRequest) {
-		results, err := change(ctx, c, page)
-		if err == nil && len(results) != len(page) {
-			err = errors.New("the response is incomplete")
-		}
+		limited, cancel := context.WithTimeout(ctx, cmdutil.OperationTimeout)
+		results, err := change(limited, c.Kafka, page)
+		cancel()
 		for i, a := range page {
 			var printErr error
 			switch {
@@ -304,44 +303,4 @@ func changeACLs(ctx context.Context, c *cmdutil.Connection, list []adminapi.ACL,
 		}
 	}
 	return failed.Err()
-}
-
-func createACLs(ctx context.Context, c *cmdutil.Connection, list []adminapi.ACL) (results []error, err error) {
-	var req kmsg.CreateACLsRequest
-	for _, a := range list {
-		req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
-			ResourceType: a.Type, ResourceName: a.Name, ResourcePatternType: a.Pattern,
-			Principal: a.Principal, Host: a.Host, Operation: a.Operation, PermissionType: a.Permission,
-		})
-	}
-	resp, err := requestAny[*kmsg.CreateACLsResponse](ctx, c, &req)
-	if err != nil {
-		return nil, err
-	}
-	for _, r := range resp.Results {
-		results = append(results, adminclient.CodeError(r.ErrorCode, r.ErrorMessage))
-	}
-	return results, nil
-}
-
-func deleteACLs(ctx context.Context, c *cmdutil.Connection, list []adminapi.ACL) (results []error, err error) {
-	var req kmsg.DeleteACLsRequest
-	for _, a := range list {
-		req.Filters = append(req.Filters, kmsg.DeleteACLsRequestFilter{
-			ResourceType: a.Type, ResourceName: &a.Name, ResourcePatternType: a.Pattern,
-			Principal: &a.Principal, Host: &a.Host, Operation: a.Operation, PermissionType: a.Permission,
-		})
-	}
-	resp, err := requestAny[*kmsg.DeleteACLsResponse](ctx, c, &req)
-	if err != nil {
-		return nil, err
-	}
-	for _, r := range resp.Results {
-		err := adminclient.CodeError(r.ErrorCode, r.ErrorMessage)
-		if err == nil && len(r.MatchingACLs) > 0 {
-			err = adminclient.CodeError(r.MatchingACLs[0].ErrorCode, r.MatchingACLs[0].ErrorMessage)
-		}
-		results = append(results, err)
-	}
-	return results, nil
 }

@@ -74,7 +74,9 @@ var errPartlyChanged = errors.New("only some mechanisms were changed")
 
 // alterUser sends the changes of one user. Kafka takes only one of them in a request.
 func alterUser(ctx context.Context, c *cmdutil.Connection, req kmsg.AlterUserSCRAMCredentialsRequest) error {
-	resp, err := requestAny[*kmsg.AlterUserSCRAMCredentialsResponse](ctx, c, &req)
+	limited, cancel := context.WithTimeout(ctx, cmdutil.OperationTimeout)
+	defer cancel()
+	resp, err := adminclient.Request[*kmsg.AlterUserSCRAMCredentialsResponse](limited, c.Kafka, &req)
 	switch {
 	case err != nil:
 		return adminclient.RetriesExhaustedError{Last: err}

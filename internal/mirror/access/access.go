@@ -24,8 +24,6 @@ import (
 	"log/slog"
 	"slices"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -211,11 +209,4 @@ func (c *Comparer) report(ctx context.Context, notes []note) {
 		current[n] = true
 	}
 	c.reported = current
-}
-
-// request sends a request to any node, within the client's timeout.
-func request[Response kmsg.Response](ctx context.Context, c *adminclient.Client, req kmsg.Request) (Response, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
-	defer cancel()
-	return adminclient.Request[Response](ctx, c.Kafka, req)
 }

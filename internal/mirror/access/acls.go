@@ -2,7 +2,6 @@ package access
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -142,68 +141,29 @@ func (c *Comparer) applyPlan(ctx context.Context, p aclPlan) error {
 
 func (c *Comparer) applyACLs(ctx context.Context, changes aclChanges) error {
 	for page := range slices.Chunk(changes.create, changesMax) {
-		if err := c.createACLs(ctx, page); err != nil {
+		if err := c.changeACLs(ctx, adminclient.CreateACLs, page, "copied ACL"); err != nil {
 			return fmt.Errorf("create ACLs on the destination: %w", err)
 		}
 	}
 	for page := range slices.Chunk(changes.delete, changesMax) {
-		if err := c.deleteACLs(ctx, page); err != nil {
+		if err := c.changeACLs(ctx, adminclient.DeleteACLs, page, "deleted ACL that the source has revoked"); err != nil {
 			return fmt.Errorf("delete ACLs on the destination: %w", err)
 		}
 	}
 	return nil
 }
 
-func (c *Comparer) createACLs(ctx context.Context, acls []adminapi.ACL) error {
-	req := kmsg.NewPtrCreateACLsRequest()
-	for _, a := range acls {
-		req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
-			ResourceType: a.Type, ResourceName: a.Name, ResourcePatternType: a.Pattern,
-			Principal: a.Principal, Host: a.Host, Operation: a.Operation, PermissionType: a.Permission,
-		})
-	}
-	resp, err := request[*kmsg.CreateACLsResponse](ctx, c.destination, req)
-	if err != nil {
-		return err
-	}
-	if len(resp.Results) != len(acls) {
-		return adminclient.ErrMissingResult
-	}
+// changeACLs changes the destination with one request, and logs each ACL with the message done.
+func (c *Comparer) changeACLs(ctx context.Context, change adminclient.ACLChange, acls []adminapi.ACL, done string) error {
+	ctx, cancel := context.WithTimeout(ctx, c.destination.Timeouts.Request)
+	defer cancel()
 
-	for i, r := range resp.Results {
-		if err := adminclient.CodeError(r.ErrorCode, r.ErrorMessage); err != nil {
-			return fmt.Errorf("%v: %w", acls[i], err)
+	results, err := change(ctx, c.destination.Kafka, acls)
+	for i, failure := range results {
+		if failure != nil {
+			return fmt.Errorf("%v: %w", acls[i], failure)
 		}
-		c.log.Info("copied ACL", "acl", acls[i].String())
+		c.log.Info(done, "acl", acls[i].String())
 	}
-	return nil
-}
-
-func (c *Comparer) deleteACLs(ctx context.Context, acls []adminapi.ACL) error {
-	req := kmsg.NewPtrDeleteACLsRequest()
-	for _, a := range acls {
-		req.Filters = append(req.Filters, kmsg.DeleteACLsRequestFilter{
-			ResourceType: a.Type, ResourceName: &a.Name, ResourcePatternType: a.Pattern,
-			Principal: &a.Principal, Host: &a.Host, Operation: a.Operation, PermissionType: a.Permission,
-		})
-	}
-	resp, err := request[*kmsg.DeleteACLsResponse](ctx, c.destination, req)
-	if err != nil {
-		return err
-	}
-	if len(resp.Results) != len(acls) {
-		return adminclient.ErrMissingResult
-	}
-
-	for i, r := range resp.Results {
-		err := adminclient.CodeError(r.ErrorCode, r.ErrorMessage)
-		for _, match := range r.MatchingACLs {
-			err = errors.Join(err, adminclient.CodeError(match.ErrorCode, match.ErrorMessage))
-		}
-		if err != nil {
-			return fmt.Errorf("%v: %w", acls[i], err)
-		}
-		c.log.Info("deleted ACL that the source has revoked", "acl", acls[i].String())
-	}
-	return nil
+	return err
 }

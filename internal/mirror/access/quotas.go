@@ -180,7 +180,9 @@ func (c *Comparer) alterQuotas(ctx context.Context, keys []quotaKey, changes rat
 		entry.Ops = append(entry.Ops, kmsg.AlterClientQuotasRequestEntryOp{Key: key.kind.String(), Value: changes[key], Remove: changes[key] == 0})
 	}
 
-	resp, err := request[*kmsg.AlterClientQuotasResponse](ctx, c.destination, req)
+	ctx, cancel := context.WithTimeout(ctx, c.destination.Timeouts.Request)
+	defer cancel()
+	resp, err := adminclient.Request[*kmsg.AlterClientQuotasResponse](ctx, c.destination.Kafka, req)
 	if err != nil {
 		return err
 	}
