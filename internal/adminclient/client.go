@@ -123,17 +123,27 @@ func explainUnsupported(ctx context.Context, node *kgo.Broker, cause error) erro
 	if IsUnreachable(cause) {
 		return cause
 	}
-	req := kmsg.NewPtrApiVersionsRequest()
-	req.ClientSoftwareName, req.ClientSoftwareVersion = adminapi.SoftwareName, adminSoftwareVersion
-	resp, err := req.RequestWith(ctx, node)
-	if err != nil {
-		return cause
-	}
-	switch versions := kversion.FromApiVersionsResponse(resp); {
-	case versions.HasKey(int16(wire.KeyAdmin)):
+	switch versions, err := versionsOf(ctx, node); {
+	case err != nil, versions.HasKey(int16(wire.KeyAdmin)):
 		return cause
 	case versions.HasKey(int16(kmsg.EndTxn)): // every OnceMQ with transactions has the admin API
 		return ErrNotOnceMQ
 	}
 	return ErrOldRelease
+}
+
+// Versions returns the APIs of a broker, including OnceMQ's own. node is the client or one of its
+// brokers.
+func (c *Client) Versions(ctx context.Context, node kmsg.Requestor) (*kversion.Versions, error) {
+	return Read(ctx, c, func(ctx context.Context) (*kversion.Versions, error) { return versionsOf(ctx, node) })
+}
+
+func versionsOf(ctx context.Context, node kmsg.Requestor) (*kversion.Versions, error) {
+	req := kmsg.NewPtrApiVersionsRequest()
+	req.ClientSoftwareName, req.ClientSoftwareVersion = adminapi.SoftwareName, adminSoftwareVersion
+	resp, err := req.RequestWith(ctx, node)
+	if err != nil {
+		return nil, err
+	}
+	return kversion.FromApiVersionsResponse(resp), kerr.ErrorForCode(resp.ErrorCode)
 }

@@ -24,9 +24,7 @@ type GroupConfig struct {
 
 // GroupConfigs returns the settings of a group, sorted by name. The group need not exist.
 func (c *Client) GroupConfigs(ctx context.Context, group string) ([]GroupConfig, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
-	defer cancel()
-	resp, err := Hedged(ctx, func(ctx context.Context) (*kmsg.DescribeConfigsResponse, error) {
+	resp, err := Read(ctx, c, func(ctx context.Context) (*kmsg.DescribeConfigsResponse, error) {
 		req := kmsg.NewPtrDescribeConfigsRequest()
 		req.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group}}
 		return req.RequestWith(ctx, c.Kafka)

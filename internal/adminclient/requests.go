@@ -193,3 +193,10 @@ func Hedged[R any](ctx context.Context, request func(context.Context) (R, error)
 		}
 	}
 }
+
+// Read is Hedged for at most c.Timeouts.Request.
+func Read[R any](ctx context.Context, c *Client, request func(context.Context) (R, error)) (R, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
+	defer cancel()
+	return Hedged(ctx, request)
+}

@@ -31,9 +31,7 @@ func (c *Client) LookupTopics(ctx context.Context, names []string) Results[strin
 
 // AllTopics returns the metadata of all topics, including internal ones.
 func (c *Client) AllTopics(ctx context.Context) (kadm.TopicDetails, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
-	defer cancel()
-	return Hedged(ctx, func(ctx context.Context) (kadm.TopicDetails, error) { return c.Admin.ListTopicsWithInternal(ctx) })
+	return Read(ctx, c, func(ctx context.Context) (kadm.TopicDetails, error) { return c.Admin.ListTopicsWithInternal(ctx) })
 }
 
 // InSync returns the ISR members that are up. It returns nil without a leader, because only the
@@ -48,17 +46,25 @@ func InSync(p kadm.PartitionDetail) []int32 {
 // NonDefaultConfigs returns the settings that are set on each topic or on the brokers, with the notes
 // of settings.NoteDefaults.
 func (c *Client) NonDefaultConfigs(ctx context.Context, topics []string) Results[string, map[string]string] {
-	return AskAboutTopics(ctx, c.topicPages(), topics, func(ctx context.Context, page []string) (Results[string, map[string]string], error) {
-		got := make(Results[string, map[string]string], len(page))
+	return TopicConfigs(ctx, c, topics, func(topic kadm.ResourceConfig) (map[string]string, error) {
+		if topic.Err != nil {
+			return nil, BrokerError(topic.Err, topic.ErrMessage)
+		}
+		return NonDefault(topic.Configs), nil
+	})
+}
+
+// TopicConfigs describes all settings of topics, and returns what read keeps of each. read also gets
+// the topics that have an error.
+func TopicConfigs[V any](ctx context.Context, c *Client, topics []string, read func(kadm.ResourceConfig) (V, error)) Results[string, V] {
+	return AskAboutTopics(ctx, c.topicPages(), topics, func(ctx context.Context, page []string) (Results[string, V], error) {
 		described, err := Hedged(ctx, func(ctx context.Context) (kadm.ResourceConfigs, error) {
 			return c.Admin.DescribeTopicConfigs(ctx, page...)
 		})
+		got := make(Results[string, V], len(page))
 		for _, topic := range described {
-			if topic.Err != nil {
-				got[topic.Name] = Result[map[string]string]{Err: BrokerError(topic.Err, topic.ErrMessage)}
-				continue
-			}
-			got[topic.Name] = Result[map[string]string]{Value: NonDefault(topic.Configs)}
+			value, err := read(topic)
+			got[topic.Name] = Result[V]{value, err}
 		}
 		return got, err
 	})
@@ -91,10 +97,7 @@ func NonDefault(configs []kadm.Config) map[string]string {
 // HasEarlierDefaults reports whether a new topic gets the defaults from before cluster version 6. It
 // needs no ACL.
 func (c *Client) HasEarlierDefaults(ctx context.Context) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
-	defer cancel()
-
-	resp, err := Hedged(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
+	resp, err := Read(ctx, c, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
 		req := kmsg.NewPtrMetadataRequest()
 		req.Topics = []kmsg.MetadataRequestTopic{} // nil would ask for all
 		wire.RequestClusterVersion(req)

@@ -13,9 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 )
 
@@ -92,20 +90,11 @@ type TransactionTopic struct {
 // CheckTransactions returns ErrNoTransactions if the cluster has never had transactions. node is
 // the client or one of its brokers.
 func (c *Client) CheckTransactions(ctx context.Context, node kmsg.Requestor) error {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
-	defer cancel()
-	resp, err := Hedged(ctx, func(ctx context.Context) (*kmsg.ApiVersionsResponse, error) {
-		req := kmsg.NewPtrApiVersionsRequest()
-		req.ClientSoftwareName, req.ClientSoftwareVersion = adminapi.SoftwareName, adminSoftwareVersion
-		return req.RequestWith(ctx, node)
-	})
-	if err == nil {
-		err = kerr.ErrorForCode(resp.ErrorCode)
-	}
+	versions, err := c.Versions(ctx, node)
 	switch {
 	case err != nil:
 		return fmt.Errorf("get the API versions: %w", Simplify(err))
-	case !kversion.FromApiVersionsResponse(resp).HasKey(int16(kmsg.DescribeTransactions)):
+	case !versions.HasKey(int16(kmsg.DescribeTransactions)):
 		return ErrNoTransactions
 	}
 	return nil

@@ -18,6 +18,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -138,15 +140,12 @@ func (m metadata) leader(at topicPartition) (leader, error) {
 
 // metadata describes at least the topics of the given partitions, or all topics if there are none.
 func (c *cluster) metadata(ctx context.Context, of ...topicPartition) (metadata, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
-	defer cancel()
-
 	names := adminclient.ByTopic(of).Topics()
 	if len(names) > topicsPerRequest {
 		names = nil
 	}
 
-	resp, err := adminclient.Hedged(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
+	resp, err := adminclient.Read(ctx, c.Client, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
 		req := kmsg.NewPtrMetadataRequest()
 		for _, name := range names {
 			req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
@@ -200,30 +199,19 @@ func (c *cluster) parseMetadata(resp *kmsg.MetadataResponse) (metadata, error) {
 // configs returns all values of the topics' settings, including the defaults. On the destination it
 // omits some inherited ones and adds notes, as configs.Plan.Changes requires.
 func (c *cluster) configs(ctx context.Context, topics []string) adminclient.Results[string, map[string]string] {
-	type results = adminclient.Results[string, map[string]string]
-	describe := func(ctx context.Context, page []string) (results, error) {
-		described, err := c.Admin.DescribeTopicConfigs(ctx, page...)
-		got := make(results, len(page))
-		for _, t := range described {
-			values := make(map[string]string, len(t.Configs))
-			for _, config := range t.Configs {
-				inherited := config.Source != kmsg.ConfigSourceDynamicTopicConfig
-				omitted := c.role == destinationRole && configs.Omits(config.Key) && inherited
-				if config.Value != nil && !omitted {
-					values[config.Key] = *config.Value
-				}
+	return adminclient.TopicConfigs(ctx, c.Client, topics, func(t kadm.ResourceConfig) (map[string]string, error) {
+		values := make(map[string]string, len(t.Configs))
+		for _, config := range t.Configs {
+			inherited := config.Source != kmsg.ConfigSourceDynamicTopicConfig
+			omitted := c.role == destinationRole && configs.Omits(config.Key) && inherited
+			if config.Value != nil && !omitted {
+				values[config.Key] = *config.Value
 			}
-			if c.role == destinationRole {
-				maps.Copy(values, settings.DefaultNotes(adminclient.NonDefault(t.Configs)))
-			}
-			got[t.Name] = adminclient.Result[map[string]string]{Value: values, Err: t.Err}
 		}
-		return got, err
-	}
-
-	pages := adminclient.Paging{Items: topicsPerRequest, Bytes: adminclient.LongPageBytes, Timeout: c.Timeouts.Request}
-	return adminclient.AskAboutTopics(ctx, pages, topics, func(ctx context.Context, page []string) (results, error) {
-		return adminclient.Hedged(ctx, func(ctx context.Context) (results, error) { return describe(ctx, page) })
+		if c.role == destinationRole {
+			maps.Copy(values, settings.DefaultNotes(adminclient.NonDefault(t.Configs)))
+		}
+		return values, t.Err
 	})
 }
 

@@ -175,9 +175,6 @@ func (l *Log) ask(ctx context.Context, partition int32, request func(ctx context
 
 // lookUp is hedged, because the node that has failed the request may be frozen.
 func (l *Log) lookUp(ctx context.Context) (Topic, error) {
-	ctx, cancel := context.WithTimeout(ctx, l.Client.Timeouts.Request)
-	defer cancel()
-
 	client, name := l.Client.Kafka, l.Name // the attempts can outlast this call
-	return adminclient.Hedged(ctx, func(ctx context.Context) (Topic, error) { return LookUp(ctx, client, name, true) })
+	return adminclient.Read(ctx, l.Client, func(ctx context.Context) (Topic, error) { return LookUp(ctx, client, name, true) })
 }

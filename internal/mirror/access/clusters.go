@@ -38,7 +38,7 @@ func (s sourceRights) enforces() bool {
 }
 
 func readSource(ctx context.Context, c *adminclient.Client) (s sourceRights, err error) {
-	metadata, err := read(ctx, c, c.Admin.BrokerMetadata)
+	metadata, err := adminclient.Read(ctx, c, c.Admin.BrokerMetadata)
 	if err != nil {
 		return s, fmt.Errorf("get the cluster ID: %w", adminclient.Simplify(err))
 	}
@@ -73,7 +73,7 @@ func mayAllowEveryone(ctx context.Context, c *adminclient.Client, brokers []int3
 	err := adminclient.ErrMissingResult
 	for int(attempts.Load()) < len(brokers) {
 		var described kadm.ResourceConfigs
-		if described, err = read(ctx, c, describe); ctx.Err() != nil {
+		if described, err = adminclient.Read(ctx, c, describe); ctx.Err() != nil {
 			break
 		}
 		if err == nil { // a managed service may reject the request, which leaves no settings
@@ -132,7 +132,7 @@ func readMode(ctx context.Context, c *adminclient.Client) (adminapi.ACLMode, err
 
 // ListACLs returns the ACLs of a cluster. enabled is false if it has no authorizer.
 func ListACLs(ctx context.Context, c *adminclient.Client) (acls []adminapi.ACL, enabled bool, err error) {
-	acls, err = read(ctx, c, func(ctx context.Context) ([]adminapi.ACL, error) {
+	acls, err = adminclient.Read(ctx, c, func(ctx context.Context) ([]adminapi.ACL, error) {
 		return adminclient.ListACLs(ctx, c.Kafka, nil)
 	})
 	if errors.Is(err, kerr.SecurityDisabled) {
@@ -145,11 +145,4 @@ func listQuotas(ctx context.Context, c *adminclient.Client) (valid rates, reject
 	listed, err := c.ListQuotas(ctx, c.Kafka, kmsg.DescribeClientQuotasRequest{})
 	valid, rejected = parseQuotas(listed)
 	return valid, rejected, err
-}
-
-// read sends a request that changes nothing, within the client's timeout.
-func read[R any](ctx context.Context, c *adminclient.Client, send func(context.Context) (R, error)) (R, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
-	defer cancel()
-	return adminclient.Hedged(ctx, send)
 }

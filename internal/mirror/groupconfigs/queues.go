@@ -113,17 +113,8 @@ func describeTopics(ctx context.Context, c *adminclient.Client, topics []string)
 		return config.Key == settings.DeadLetterQueueSetting && config.MaybeValue() == "true"
 	}
 
-	pages := adminclient.Paging{Items: groupsPerRequest, Bytes: adminclient.LongPageBytes, Timeout: c.Timeouts.Request}
-	return adminclient.AskAboutTopics(ctx, pages, topics, func(ctx context.Context, page []string) (adminclient.Results[string, bool], error) {
-		described, err := adminclient.Hedged(ctx, func(ctx context.Context) (kadm.ResourceConfigs, error) {
-			return c.Admin.DescribeTopicConfigs(ctx, page...)
-		})
-
-		got := make(adminclient.Results[string, bool], len(page))
-		for _, t := range described {
-			got[t.Name] = adminclient.Result[bool]{Value: slices.ContainsFunc(t.Configs, admits), Err: t.Err}
-		}
-		return got, err
+	return adminclient.TopicConfigs(ctx, c, topics, func(t kadm.ResourceConfig) (bool, error) {
+		return slices.ContainsFunc(t.Configs, admits), t.Err
 	})
 }
 

@@ -6,7 +6,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/settings"
@@ -27,20 +26,11 @@ type support struct{ describes, lists bool }
 // supportOf asks for the API versions, because an older Kafka logs an error for each request about a
 // group's configs.
 func supportOf(ctx context.Context, c *adminclient.Client) (support, error) {
-	resp, err := ask(ctx, c, func(ctx context.Context) (*kmsg.ApiVersionsResponse, error) {
-		req := kmsg.NewPtrApiVersionsRequest()
-		req.ClientSoftwareName = adminapi.SoftwareName
-		req.ClientSoftwareVersion = "1"
-		return req.RequestWith(ctx, c.Kafka)
-	})
-	if err == nil {
-		err = kerr.ErrorForCode(resp.ErrorCode)
-	}
+	versions, err := c.Versions(ctx, c.Kafka)
 	if err != nil {
-		return support{}, err
+		return support{}, adminclient.Simplify(err)
 	}
 
-	versions := kversion.FromApiVersionsResponse(resp)
 	metadata, _ := versions.LookupMaxKeyVersion(int16(kmsg.Metadata))
 	list, _ := versions.LookupMaxKeyVersion(int16(kmsg.ListConfigResources)) // version 0 lists no groups
 	return support{describes: metadata >= kafka4Metadata || list > 0, lists: list > 0}, nil
@@ -155,9 +145,6 @@ func inheritedValue(row kmsg.DescribeConfigsResponseResourceConfig) *string {
 
 // ask sends a request that changes nothing, within the client's timeout.
 func ask[R any](ctx context.Context, c *adminclient.Client, send func(context.Context) (R, error)) (R, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
-	defer cancel()
-
-	resp, err := adminclient.Hedged(ctx, send)
+	resp, err := adminclient.Read(ctx, c, send)
 	return resp, adminclient.Simplify(err)
 }

@@ -47,23 +47,15 @@ func (e *examination) checkTopics(ctx context.Context) {
 
 func (e *examination) checkSettings(ctx context.Context) {
 	names := slices.Sorted(maps.Keys(e.leaders.Topics))
-	pages := adminclient.Paging{Items: 500, Bytes: adminclient.LongPageBytes, Timeout: e.source.Timeouts.Request}
-	described := adminclient.AskInPages(ctx, pages, names, adminclient.NameBytes, e.describeConfigs)
+	described := adminclient.TopicConfigs(ctx, e.source, names, func(t kadm.ResourceConfig) ([]kadm.Config, error) {
+		return t.Configs, adminclient.BrokerError(t.Err, t.ErrMessage)
+	})
 
 	for _, name := range names {
 		if !e.failed(described[name].Err, name, "DescribeConfigs on the topic", Error) {
 			e.judgeSettings(name, described[name].Value)
 		}
 	}
-}
-
-func (e *examination) describeConfigs(ctx context.Context, topics []string) (adminclient.Results[string, []kadm.Config], error) {
-	described, err := e.source.Admin.DescribeTopicConfigs(ctx, topics...)
-	got := make(adminclient.Results[string, []kadm.Config], len(topics))
-	for _, topic := range described {
-		got[topic.Name] = adminclient.Result[[]kadm.Config]{Value: topic.Configs, Err: adminclient.BrokerError(topic.Err, topic.ErrMessage)}
-	}
-	return got, err
 }
 
 func (e *examination) judgeSettings(topic string, described []kadm.Config) {
