@@ -26,6 +26,11 @@ type TopicPartition struct {
 // String returns TOPIC/PARTITION.
 func (p TopicPartition) String() string { return fmt.Sprintf("%s/%d", p.Topic, p.Partition) }
 
+// Compare orders partitions by topic, and then by index.
+func (p TopicPartition) Compare(other TopicPartition) int {
+	return cmp.Or(cmp.Compare(p.Topic, other.Topic), cmp.Compare(p.Partition, other.Partition))
+}
+
 func topicBytes(p TopicPartition) int { return len(p.Topic) }
 
 // PartitionsOf returns the numbered partitions of topic.
@@ -33,6 +38,15 @@ func PartitionsOf(topic string, partitions []int32) []TopicPartition {
 	list := make([]TopicPartition, len(partitions))
 	for i, partition := range partitions {
 		list[i] = TopicPartition{topic, partition}
+	}
+	return list
+}
+
+// AllPartitions returns the partitions of a topic that has count of them.
+func AllPartitions(topic string, count int) []TopicPartition {
+	list := make([]TopicPartition, count)
+	for i := range list {
+		list[i] = TopicPartition{topic, int32(i)}
 	}
 	return list
 }

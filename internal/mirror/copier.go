@@ -61,7 +61,7 @@ func (c *Copier) Progress() Progress {
 	progress.Records = state.records
 	progress.Partitions = make([]PartitionProgress, 0, len(state.partitions))
 
-	for _, at := range slices.SortedFunc(maps.Keys(state.partitions), comparePartitions) {
+	for _, at := range slices.SortedFunc(maps.Keys(state.partitions), topicPartition.Compare) {
 		p := state.partitions[at]
 		row := PartitionProgress{
 			Topic:     at.Topic,

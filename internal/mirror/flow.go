@@ -220,7 +220,7 @@ func (f *flow) startChecks(ctx context.Context) (idle time.Duration) {
 	f.serial++
 	serial := f.serial
 
-	slices.SortFunc(checks, func(a, b *check) int { return comparePartitions(a.at, b.at) })
+	slices.SortFunc(checks, func(a, b *check) int { return a.at.Compare(b.at) })
 	f.workers.Go(func() {
 		f.clusters.check(ctx, checks, func(k *check) { f.finishCheck(ctx, owners[k], k, serial) })
 	})

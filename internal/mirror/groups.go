@@ -323,7 +323,7 @@ func (c *cluster) commit(ctx context.Context, group string, offsets commits) err
 
 // asResets returns the partitions of offsets in order, and the offsets in that order for adminclient.
 func asResets(offsets commits) (partitions []topicPartition, list []adminclient.ResetPartition) {
-	partitions = slices.SortedFunc(maps.Keys(offsets), comparePartitions)
+	partitions = slices.SortedFunc(maps.Keys(offsets), topicPartition.Compare)
 	for _, at := range partitions {
 		o := offsets[at]
 		list = append(list, adminclient.ResetPartition{

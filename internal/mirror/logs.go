@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -144,7 +143,7 @@ func (c *cluster) offsets(ctx context.Context, m metadata, partitions []topicPar
 // deleteRecords raises log start offsets.
 func (c *cluster) deleteRecords(ctx context.Context, m metadata, starts map[topicPartition]batch.Offset) error {
 	type results = adminclient.Results[topicPartition, struct{}]
-	partitions := slices.SortedFunc(maps.Keys(starts), comparePartitions)
+	partitions := slices.SortedFunc(maps.Keys(starts), topicPartition.Compare)
 
 	deleted := askLeaders(ctx, c, m, partitions, func(ctx context.Context, node *kgo.Broker, page []topicPartition) (results, error) {
 		req := kmsg.NewPtrDeleteRecordsRequest()
@@ -220,10 +219,6 @@ func (c *cluster) fetchWithinQuota(ctx context.Context, node *kgo.Broker, pace *
 			return nil, errThrottled
 		}
 	}
-}
-
-func comparePartitions(a, b topicPartition) int {
-	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 }
 
 // firstError returns the error of the first of the partitions that has one, and names it.

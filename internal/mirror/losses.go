@@ -123,7 +123,7 @@ func (l losses) predate(before map[topicPartition]partition, now snapshot) bool 
 // moved nevertheless, or a promotion would repeat all that they have processed since.
 func (l losses) notePassed(groups []groupChange, logger *slog.Logger) {
 	for _, g := range groups {
-		for _, at := range slices.SortedFunc(maps.Keys(g.current), comparePartitions) {
+		for _, at := range slices.SortedFunc(maps.Keys(g.current), topicPartition.Compare) {
 			loss := l[at]
 			if loss == nil || g.err != nil {
 				continue

@@ -195,7 +195,7 @@ func (r *Report) addGroups(state inspection) {
 			r.Groups = append(r.Groups, name)
 		}
 
-		for _, at := range slices.SortedFunc(maps.Keys(offsets), comparePartitions) {
+		for _, at := range slices.SortedFunc(maps.Keys(offsets), topicPartition.Compare) {
 			offset := offsets[at].offset
 			if start := state.logs.starts.Known(at); start != nil && offset < start.offset {
 				r.BelowStart = append(r.BelowStart, GroupBelowStart{

@@ -47,7 +47,7 @@ func (r *Report) planRewinds(state inspection, others []*topic) {
 
 	for _, name := range slices.Sorted(maps.Keys(state.offsets)) {
 		offsets := state.offsets[name].Value
-		for _, at := range slices.SortedFunc(maps.Keys(offsets), comparePartitions) {
+		for _, at := range slices.SortedFunc(maps.Keys(offsets), topicPartition.Compare) {
 			s, copied := state.stored[at], offsets[at]
 			rewind := Rewind{Group: name, Topic: at.Topic, Partition: at.Partition, From: int64(copied.reach()), share: state.groups.isShare(name)}
 

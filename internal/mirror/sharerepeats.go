@@ -34,7 +34,7 @@ func (p *promoter) warnOfRepeats(ctx context.Context, state inspection, r *Repor
 		}
 
 		copied := state.offsets[name].Value
-		for _, at := range slices.SortedFunc(maps.Keys(copied), comparePartitions) {
+		for _, at := range slices.SortedFunc(maps.Keys(copied), topicPartition.Compare) {
 			switch original := onSource[name].Value[at]; {
 			case original.untold && original.offset < state.logs.ends[at].Value.offset:
 				r.warn(mayRepeat+"the source is not OnceMQ at cluster version 6 or later", name, at.Topic)

@@ -79,7 +79,7 @@ func (c *collector) readBatches(ctx context.Context, leaders *adminclient.Leader
 // choosePartitions returns the partitions of a topic that have had the most records. It sets
 // BatchesErr if the end of one is unknown.
 func choosePartitions(t *checklist.Topic, ends logEnds) (written []adminclient.TopicPartition) {
-	for _, p := range partitionsOf(t) {
+	for _, p := range adminclient.AllPartitions(t.Name, t.Partitions) {
 		if end := ends[p]; end.Err != nil {
 			t.BatchesErr = explain(end.Err, "DESCRIBE on the topic")
 		} else if end.Value.End > 0 {

@@ -143,7 +143,7 @@ func (c *collector) readEnds(ctx context.Context, leaders *adminclient.Leaders) 
 	var partitions []adminclient.TopicPartition
 	for i := range c.Topics {
 		if t := &c.Topics[i]; t.HasKeys() || t.NeedsIdempotence() {
-			partitions = append(partitions, partitionsOf(t)...)
+			partitions = append(partitions, adminclient.AllPartitions(t.Name, t.Partitions)...)
 		}
 	}
 	ends := leaders.KeysAtEnds(ctx, partitions)
@@ -153,7 +153,7 @@ func (c *collector) readEnds(ctx context.Context, leaders *adminclient.Leaders) 
 		if !t.HasKeys() {
 			continue
 		}
-		for _, p := range partitionsOf(t) {
+		for _, p := range adminclient.AllPartitions(t.Name, t.Partitions) {
 			if end := ends[p]; end.Err == nil && end.Value.Keys != nil {
 				t.KeyStats = append(t.KeyStats, *end.Value.Keys)
 			} else {
@@ -162,12 +162,4 @@ func (c *collector) readEnds(ctx context.Context, leaders *adminclient.Leaders) 
 		}
 	}
 	return ends
-}
-
-func partitionsOf(t *checklist.Topic) []adminclient.TopicPartition {
-	list := make([]adminclient.TopicPartition, t.Partitions)
-	for i := range list {
-		list[i] = adminclient.TopicPartition{Topic: t.Name, Partition: int32(i)}
-	}
-	return list
 }

@@ -245,7 +245,7 @@ func (c *consumer) missing() string {
 	if !c.positioned {
 		return "an assignment from group " + c.o.Group
 	}
-	partitions := slices.SortedFunc(maps.Keys(c.reading), comparePartitions)
+	partitions := slices.SortedFunc(maps.Keys(c.reading), topicPartition.Compare)
 	var listed []string
 	for _, partition := range partitions[:min(len(partitions), missingListedMax)] {
 		r := c.reading[partition]

@@ -49,7 +49,7 @@ func (c *consumer) finishGaps(stop context.Context) {
 	if err != nil {
 		return
 	}
-	for _, partition := range slices.SortedFunc(maps.Keys(positions), comparePartitions) {
+	for _, partition := range slices.SortedFunc(maps.Keys(positions), topicPartition.Compare) {
 		if ctx.Err() != nil || c.client.BufferedFetchRecords() > 0 {
 			return
 		}

@@ -271,5 +271,5 @@ func (s *shareSession) partition(topicID [16]byte, number int32) sharePartition 
 }
 
 func sortedPartitions[V any](set map[sharePartition]V) []sharePartition {
-	return slices.SortedFunc(maps.Keys(set), func(a, b sharePartition) int { return comparePartitions(a.topicPartition, b.topicPartition) })
+	return slices.SortedFunc(maps.Keys(set), func(a, b sharePartition) int { return a.topicPartition.Compare(b.topicPartition) })
 }

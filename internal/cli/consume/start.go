@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -21,17 +20,13 @@ type span struct {
 	epoch      int32 // epoch of the leader that reported end
 }
 
-func comparePartitions(a, b topicPartition) int {
-	return cmp.Or(strings.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
-}
-
 // flatten converts from the client's form of a set of partitions, and sorts them.
 func flatten(numbers map[string][]int32) []topicPartition {
 	var partitions []topicPartition
 	for topic := range numbers {
 		partitions = append(partitions, adminclient.PartitionsOf(topic, numbers[topic])...)
 	}
-	slices.SortFunc(partitions, comparePartitions)
+	slices.SortFunc(partitions, topicPartition.Compare)
 	return partitions
 }
 
@@ -70,7 +65,7 @@ func chosenPartitions(topics kadm.TopicDetails, numbers []int32) ([]topicPartiti
 			partitions = append(partitions, adminclient.PartitionsOf(topic.Topic, selected)...)
 		}
 	}
-	slices.SortFunc(partitions, comparePartitions)
+	slices.SortFunc(partitions, topicPartition.Compare)
 	return slices.Compact(partitions), nil
 }
 

@@ -27,7 +27,7 @@ func (c *consumer) passUndecided(stop context.Context) error {
 		return nil
 	}
 
-	stuck := slices.DeleteFunc(slices.SortedFunc(maps.Keys(c.reading), comparePartitions), func(p topicPartition) bool {
+	stuck := slices.DeleteFunc(slices.SortedFunc(maps.Keys(c.reading), topicPartition.Compare), func(p topicPartition) bool {
 		return !c.reading[p].takenOver && !c.reading[p].unreadable()
 	})
 	if len(stuck) == 0 {

@@ -127,11 +127,7 @@ func (c Comparer) startLearning(ctx context.Context, from map[adminclient.TopicP
 }
 
 func (t *Topic) partitions() []adminclient.TopicPartition {
-	list := make([]adminclient.TopicPartition, t.Partitions)
-	for i := range list {
-		list[i] = adminclient.TopicPartition{Topic: t.Name, Partition: int32(i)}
-	}
-	return list
+	return adminclient.AllPartitions(t.Name, int(t.Partitions))
 }
 
 // leaders leaves out the topics that it cannot look up, whose partitions then have no leader.

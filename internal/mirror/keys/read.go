@@ -1,7 +1,6 @@
 package keys
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -63,7 +62,7 @@ func (r *reading) ok(at topicPartition, cluster string, err error) bool {
 	}
 
 	delete(r.partitions, at)
-	if r.err == nil || cmp.Or(cmp.Compare(at.Topic, r.errAt.Topic), cmp.Compare(at.Partition, r.errAt.Partition)) < 0 {
+	if r.err == nil || at.Compare(r.errAt) < 0 {
 		r.err = fmt.Errorf("read the idempotency keys of %v on the %s: %w", at, cluster, err)
 		r.errAt = at
 	}
