@@ -7,11 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/raft/v3/raftpb"
-
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -19,6 +16,8 @@ import (
 
 // Controller is this node's replica of the metadata group. Its methods are safe for concurrent use.
 type Controller struct {
+	raftgroup.Member // the loop
+
 	sm      *stateMachine
 	loop    *raftgroup.Loop[*Proposal]
 	view    atomic.Pointer[metadata.View]
@@ -82,6 +81,7 @@ func Open(id raftid.Replica, cfg raftgroup.Config, listener Listener) (*Controll
 	m.notifySnapshot()
 	m.publishView()
 	m.loop = raftgroup.NewLoop(cfg, sm.raft, (*handler)(m))
+	m.Member = m.loop
 	m.loop.Start()
 	return m, nil
 }
@@ -220,50 +220,6 @@ func (m *Controller) Export(ctx context.Context) ([]byte, error) {
 
 // Segments returns the stored log for reading, including entries that are not committed.
 func (m *Controller) Segments() *seglog.Log { return m.sm.raft.Log().Segments() }
-
-var _ raftgroup.Member = (*Controller)(nil)
-
-// Tick implements raftgroup.Member.
-func (m *Controller) Tick() { m.loop.Tick() }
-
-// Receive implements raftgroup.Member.
-func (m *Controller) Receive(msg *pb.Message) { m.loop.Receive(msg) }
-
-// ReportNodeDown implements raftgroup.Member.
-func (m *Controller) ReportNodeDown(node uint32) { m.loop.ReportNodeDown(node) }
-
-// ReportUnreachable implements raftgroup.Member.
-func (m *Controller) ReportUnreachable(node uint32) { m.loop.ReportUnreachable(node) }
-
-// ReportSnapshot implements raftgroup.Member.
-func (m *Controller) ReportSnapshot(to raftid.Replica, ok bool) { m.loop.ReportSnapshot(to, ok) }
-
-// TransferLeadership implements raftgroup.Member.
-func (m *Controller) TransferLeadership(to raftid.Replica) <-chan struct{} {
-	return m.loop.TransferLeadership(to)
-}
-
-// ElectLeader implements raftgroup.Member.
-func (m *Controller) ElectLeader(to raftid.Replica) { m.loop.ElectLeader(to) }
-
-// ReadIndex implements raftgroup.Member.
-func (m *Controller) ReadIndex(ctx context.Context) error { return m.loop.ReadIndex(ctx) }
-
-// Leadership implements raftgroup.Member.
-func (m *Controller) Leadership() raftgroup.Leadership { return m.loop.Leadership() }
-
-// Membership implements raftgroup.Member.
-func (m *Controller) Membership() raftgroup.Membership { return m.loop.Membership() }
-
-// Reconcile implements raftgroup.Member.
-func (m *Controller) Reconcile(ctx context.Context, term batch.Term, target raftgroup.Target, prove bool) (raftgroup.Reconciled, error) {
-	return m.loop.Reconcile(ctx, term, target, prove)
-}
-
-// Progress implements raftgroup.Member.
-func (m *Controller) Progress(ctx context.Context) ([]raftgroup.ReplicaProgress, error) {
-	return m.loop.Progress(ctx)
-}
 
 // handler implements raftgroup.Handler without adding its methods to the API of Controller.
 type handler Controller
