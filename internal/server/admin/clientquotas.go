@@ -141,9 +141,7 @@ func (h *Handler) AlterClientQuotas(c *request.Call, req *kmsg.AlterClientQuotas
 	resp := kmsg.NewPtrAlterClientQuotasResponse()
 	return request.ReplyRows(c, size, resp, &resp.Entries, len(alterations), func(i int) kmsg.AlterClientQuotasResponseEntry {
 		row := kmsg.AlterClientQuotasResponseEntry{ErrorCode: int16(alterations[i].code)}
-		if row.ErrorCode != 0 {
-			row.ErrorMessage = &alterations[i].text
-		}
+		row.ErrorMessage = errorMessage(alterations[i].code, alterations[i].text)
 		for _, e := range alterations[i].requested.Entity {
 			row.Entity = append(row.Entity, kmsg.AlterClientQuotasResponseEntryEntity{Type: e.Type, Name: e.Name})
 		}

@@ -59,18 +59,10 @@ func (h *Handler) CreatePartitions(c *request.Call, req *kmsg.CreatePartitionsRe
 	for i := range increases {
 		size += row + len(increases[i].requested.Topic) + len(increases[i].text)
 	}
-	return c.Reply(size, func() kmsg.Response {
-		resp := kmsg.NewPtrCreatePartitionsResponse()
-		resp.Topics = make([]kmsg.CreatePartitionsResponseTopic, 0, len(increases))
-		for i := range increases {
-			g, row := &increases[i], kmsg.NewCreatePartitionsResponseTopic()
-			row.Topic, row.ErrorCode = g.requested.Topic, int16(g.code)
-			if g.code != errcode.None {
-				row.ErrorMessage = &g.text
-			}
-			resp.Topics = append(resp.Topics, row)
-		}
-		return resp
+	resp := kmsg.NewPtrCreatePartitionsResponse()
+	return request.ReplyRows(c, size, resp, &resp.Topics, len(increases), func(i int) kmsg.CreatePartitionsResponseTopic {
+		g := &increases[i]
+		return kmsg.CreatePartitionsResponseTopic{Topic: g.requested.Topic, ErrorCode: int16(g.code), ErrorMessage: errorMessage(g.code, g.text)}
 	})
 }
 

@@ -31,13 +31,9 @@ func (h *Handler) DeleteTopics(c *request.Call, req *kmsg.DeleteTopicsRequest) e
 	for i := range deletions {
 		size += row + len(deletions[i].nameOf()) + len(deletions[i].text)
 	}
-	return c.Reply(size, func() kmsg.Response {
-		resp := kmsg.NewPtrDeleteTopicsResponse()
-		resp.Topics = make([]kmsg.DeleteTopicsResponseTopic, len(deletions))
-		for i := range deletions {
-			resp.Topics[i] = deletions[i].row()
-		}
-		return resp
+	resp := kmsg.NewPtrDeleteTopicsResponse()
+	return request.ReplyRows(c, size, resp, &resp.Topics, len(deletions), func(i int) kmsg.DeleteTopicsResponseTopic {
+		return deletions[i].row()
 	})
 }
 

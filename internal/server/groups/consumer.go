@@ -92,25 +92,9 @@ func (h *Handler) ConsumerGroupDescribe(c *request.Call, req *kmsg.ConsumerGroup
 	results := forAuthorized(&guard, ids, itself, func(ids []string) []coordinator.Result[*consumer.Description] {
 		return h.coordinator.DescribeConsumer(caller, ids)
 	})
-	const response, row = 16, 64 // upper bounds on the fixed parts
-	size := responseSize(response)
-	for _, id := range ids {
-		size += responseSize(row + len(id))
-	}
-	for i := range results {
-		r := &results[i]
-		if r.Err == nil {
-			r.Err = authorizeTopics(&guard, assignedTopics(r.Value))
-		}
-		if r.Err == nil {
-			r.Err = size.grow(consumerDescriptionBytes(r.Value))
-		}
-		if r.Err != nil {
-			size += responseSize(len(h.groupMessage(r.Err)))
-		}
-	}
+	size := checkDescriptions(h, &guard, ids, results, assignedTopics, consumerDescriptionBytes)
 	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
-	return request.ReplyRows(c, int(size), resp, &resp.Groups, len(ids), func(i int) kmsg.ConsumerGroupDescribeResponseGroup {
+	return request.ReplyRows(c, size, resp, &resp.Groups, len(ids), func(i int) kmsg.ConsumerGroupDescribeResponseGroup {
 		row, r := kmsg.NewConsumerGroupDescribeResponseGroup(), results[i]
 		row.Group = ids[i]
 		if r.Err != nil {

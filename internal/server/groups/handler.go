@@ -146,3 +146,28 @@ func authorizeTopics(g *request.Guard, topics iter.Seq[string]) error {
 
 // itself is the groupOf of a list of group IDs.
 func itself(id string) string { return id }
+
+// checkDescriptions replaces with an error each description that has a topic which the client may
+// not describe, or that does not fit. It returns an upper bound on the size of the response.
+func checkDescriptions[D any](h *Handler, guard *request.Guard, ids []string, results []coordinator.Result[D],
+	topicsOf func(D) iter.Seq[string], bytesOf func(D) int,
+) int {
+	const response, row = 16, 64 // upper bounds on the fixed parts
+	size := responseSize(response)
+	for _, id := range ids {
+		size += responseSize(row + len(id))
+	}
+	for i := range results {
+		r := &results[i]
+		if r.Err == nil {
+			r.Err = authorizeTopics(guard, topicsOf(r.Value))
+		}
+		if r.Err == nil {
+			r.Err = size.grow(bytesOf(r.Value))
+		}
+		if r.Err != nil {
+			size += responseSize(len(h.groupMessage(r.Err)))
+		}
+	}
+	return int(size)
+}

@@ -78,28 +78,11 @@ func (h *Handler) ShareGroupDescribe(c *request.Call, req *kmsg.ShareGroupDescri
 	results := forAuthorized(&guard, ids, itself, func(ids []string) []coordinator.Result[*sharegroup.Description] {
 		return h.coordinator.DescribeShare(caller, ids)
 	})
-
-	const response, row = 16, 64 // upper bounds on the fixed parts
-	size := responseSize(response)
-	for _, id := range ids {
-		size += responseSize(row + len(id))
-	}
-	for i := range results {
-		r := &results[i]
-		if r.Err == nil {
-			r.Err = authorizeTopics(&guard, sharedTopics(r.Value))
-		}
-		if r.Err == nil {
-			r.Err = size.grow(shareDescriptionBytes(r.Value))
-		}
-		if r.Err != nil {
-			size += responseSize(len(h.groupMessage(r.Err)))
-		}
-	}
+	size := checkDescriptions(h, &guard, ids, results, sharedTopics, shareDescriptionBytes)
 
 	var indexes partitionIndexes
 	resp := kmsg.NewPtrShareGroupDescribeResponse()
-	return request.ReplyRows(c, int(size), resp, &resp.Groups, len(ids), func(i int) kmsg.ShareGroupDescribeResponseGroup {
+	return request.ReplyRows(c, size, resp, &resp.Groups, len(ids), func(i int) kmsg.ShareGroupDescribeResponseGroup {
 		row, r := kmsg.NewShareGroupDescribeResponseGroup(), results[i]
 		row.GroupID = ids[i]
 		if r.Err != nil {
