@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -138,7 +138,7 @@ func (d *directory) planMetadataRecovery(view *metadata.View, lost []int32) (pla
 	if err == nil && elects(committed) && elects(last.Members) {
 		err = fmt.Errorf("%w: the metadata group keeps its majority (voters: %s); start the surviving nodes and run the command without --data, "+
 			"or add a node that does not start to --lost; if a survivor logs that it has lost a committed entry, run this command there first",
-			metadata.ErrCannotRecover, repairadvice.NameNodes(plan.Voters))
+			metadata.ErrCannotRecover, humanize.Nodes(plan.Voters))
 	}
 	return plan, err
 }

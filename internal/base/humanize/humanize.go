@@ -7,6 +7,7 @@ package humanize
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -36,4 +37,17 @@ func Count(n int64, thing string) string {
 func Duration(d time.Duration) string {
 	text := d.Truncate(time.Second).String()
 	return strings.Replace(strings.Replace(text, "h0m0s", "h", 1), "m0s", "m", 1)
+}
+
+// IDs formats node IDs or partitions as Kafka's tools do: 1,2,3.
+func IDs(ids []int32) string {
+	return strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ",")
+}
+
+// Nodes returns "node 1" or "nodes 1,2", in ascending order.
+func Nodes(ids []int32) string {
+	if len(ids) == 1 {
+		return "node " + IDs(ids)
+	}
+	return "nodes " + IDs(slices.Sorted(slices.Values(ids)))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/backup"
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -177,7 +178,7 @@ func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJS
 	lines = appendList(lines, "These committed offsets are beyond the end of their log, so a restore lowers them:", describeMoved(r.Lowered))
 	lines = appendList(lines, "These committed offsets are among the lost records, so a restore raises them:", describeMoved(r.Raised))
 	if len(r.DroppedSettings) > 0 {
-		lines = append(lines, "The dynamic configs of "+cmdutil.NameNodes(r.DroppedSettings)+" are not restored; the cluster-wide ones are.")
+		lines = append(lines, "The dynamic configs of "+humanize.Nodes(r.DroppedSettings)+" are not restored; the cluster-wide ones are.")
 	}
 	var inherited []string
 	for _, name := range slices.Sorted(maps.Keys(r.InheritedSettings)) {

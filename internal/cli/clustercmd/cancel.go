@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -67,7 +68,7 @@ func (o cancelOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.Clus
 	}
 	if len(result.Awaited) > 0 {
 		env.Reporter().Printf("warning: canceling ends the evacuation of %s: partitions of any topic that are not moving stay under-replicated "+
-			"until it returns or is decommissioned", cmdutil.NameNodes(result.Awaited))
+			"until it returns or is decommissioned", humanize.Nodes(result.Awaited))
 	}
 
 	if result.Required > 0 {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -44,7 +45,7 @@ func nodeIDs(s adminapi.Status, match func(adminapi.Node) bool) (ids []int32) {
 func anyNode(adminapi.Node) bool { return true }
 
 func unknownNodeError(s adminapi.Status, id int32) error {
-	return fmt.Errorf("node %d does not exist: the cluster has %s (see `oncemq node list`)", id, cmdutil.NameNodes(nodeIDs(s, anyNode)))
+	return fmt.Errorf("node %d does not exist: the cluster has %s (see `oncemq node list`)", id, humanize.Nodes(nodeIDs(s, anyNode)))
 }
 
 func metadataRole(q adminapi.Quorum, node int32) string {

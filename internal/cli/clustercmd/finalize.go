@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/checklist"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
@@ -92,7 +93,7 @@ func (o finalizeOptions) finalize(ctx context.Context, env cmdutil.Env, a *cmdut
 	}
 	// A node of an older release would report success for the version that it knows.
 	if old := nodeIDs(s, func(n adminapi.Node) bool { return n.VersionMax != nil && *n.VersionMax < f.Version }); len(old) > 0 {
-		return f, fmt.Errorf("version %d is not supported by %s: upgrade first", f.Version, cmdutil.NameNodes(old))
+		return f, fmt.Errorf("version %d is not supported by %s: upgrade first", f.Version, humanize.Nodes(old))
 	}
 
 	// The node checks this too. Checking here avoids a question that cannot lead anywhere.
@@ -107,7 +108,7 @@ func (o finalizeOptions) finalize(ctx context.Context, env cmdutil.Env, a *cmdut
 		consequences := fmt.Sprintf("this raises the cluster version from %d to %d and cannot be undone: "+
 			"older releases can then no longer open the data directories or join the cluster", s.Version, f.Version)
 		if len(o.without) > 0 {
-			consequences += "; " + cmdutil.NameNodes(o.without) + " can return only after an upgrade"
+			consequences += "; " + humanize.Nodes(o.without) + " can return only after an upgrade"
 		}
 		if err := env.ConfirmAlways(ctx, consequences, fmt.Sprintf("Finalize cluster version %d?", f.Version)); err != nil {
 			return f, err
@@ -150,7 +151,7 @@ func listNewDefaults(r *cmdutil.Reporter) {
 // checkNodes returns an error if a node that is not left out is down.
 func (o finalizeOptions) checkNodes(s adminapi.Status) error {
 	if down := nodeIDs(s, func(n adminapi.Node) bool { return !n.Up && !slices.Contains(o.without, n.ID) }); len(down) > 0 {
-		return fmt.Errorf("no response from %s: start every node, or leave out a dead one with --without %s", cmdutil.NameNodes(down), cmdutil.FormatNodes(down))
+		return fmt.Errorf("no response from %s: start every node, or leave out a dead one with --without %s", humanize.Nodes(down), humanize.IDs(down))
 	}
 	return nil
 }

@@ -290,7 +290,7 @@ func untilDrained(node int32) cmdutil.Goal {
 			return other.ID != node && (other.State != adminapi.NodeActive || !other.Up)
 		})
 		if len(unable) > 0 {
-			text += " (none can go to " + cmdutil.NameNodes(unable) + ": drained, decommissioning or down)"
+			text += " (none can go to " + humanize.Nodes(unable) + ": drained, decommissioning or down)"
 		}
 		return cmdutil.WorkLeft{Steps: leaders, Text: text}, nil
 	}

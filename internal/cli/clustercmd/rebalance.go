@@ -74,7 +74,7 @@ func (o rebalanceOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.C
 		return fmt.Errorf("rebalance: %w", err)
 	}
 	if down := nodeIDs(s, func(n adminapi.Node) bool { return !n.Up }); len(down) > 0 {
-		env.Reporter().Printf("warning: no response from %s: partitions with a replica there are left out", cmdutil.NameNodes(down))
+		env.Reporter().Printf("warning: no response from %s: partitions with a replica there are left out", humanize.Nodes(down))
 	}
 	if plan.Pinned > 0 {
 		env.Reporter().Printf("leaving out %s placed with kafka-reassign-partitions; --include-pinned overrides that", cmdutil.FormatPartitions(plan.Pinned))
@@ -146,7 +146,7 @@ func printMoves(env cmdutil.Env, plan adminapi.Plan, dryRun, json bool) error {
 	t := cmdutil.NewTable("TOPIC", "PARTITION", "FROM", "TO")
 	var lines []plannedMove
 	for _, m := range plan.Moves {
-		t.Add(m.Topic, m.Partition, cmdutil.FormatNodes(m.From), cmdutil.FormatNodes(m.To))
+		t.Add(m.Topic, m.Partition, humanize.IDs(m.From), humanize.IDs(m.To))
 		lines = append(lines, plannedMove{m, dryRun})
 	}
 

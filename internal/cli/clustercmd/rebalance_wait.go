@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -81,7 +82,7 @@ func checkMoved(reporter *cmdutil.Reporter, plan adminapi.Plan, topics topicPart
 
 	first := unmoved[0]
 	return fmt.Errorf("the moves of %s were canceled or reversed; %s/%d is still on %s",
-		cmdutil.FormatPartitions(len(unmoved)), first.Topic, first.Partition, cmdutil.NameNodes(first.From))
+		cmdutil.FormatPartitions(len(unmoved)), first.Topic, first.Partition, humanize.Nodes(first.From))
 }
 
 func sameNodes(a, b []int32) bool {

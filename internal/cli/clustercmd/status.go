@@ -113,8 +113,8 @@ func printPartitions(w io.Writer, s adminapi.Status) error {
 	}
 	t := cmdutil.NewTable("TOPIC", "PARTITION", "LEADER", "REPLICAS", "IN SYNC", "ADDING", "REMOVING", "WAITS FOR")
 	for _, p := range s.Partitions {
-		t.Add(p.Topic, p.Partition, cmdutil.NumberOr(p.Leader, "none"), cmdutil.FormatNodes(p.Replicas), cmp.Or(cmdutil.FormatNodes(p.InSync), "?"),
-			cmp.Or(cmdutil.FormatNodes(p.Adding), "-"), cmp.Or(cmdutil.FormatNodes(p.Removing), "-"), p.WaitsFor)
+		t.Add(p.Topic, p.Partition, cmdutil.NumberOr(p.Leader, "none"), humanize.IDs(p.Replicas), cmp.Or(humanize.IDs(p.InSync), "?"),
+			cmp.Or(humanize.IDs(p.Adding), "-"), cmp.Or(humanize.IDs(p.Removing), "-"), p.WaitsFor)
 	}
 	err := errors.Join(escape.Linef(w, ""), t.Print(w))
 	if more := s.Affected - len(s.Partitions); more > 0 && err == nil {
@@ -129,7 +129,7 @@ func describeVersion(s adminapi.Status) string {
 	case newest <= s.Version:
 		return fmt.Sprint(s.Version)
 	case len(outdated) > 0:
-		return fmt.Sprintf("%d (for version %d, upgrade %s, then run `oncemq cluster finalize`)", s.Version, newest, cmdutil.NameNodes(outdated))
+		return fmt.Sprintf("%d (for version %d, upgrade %s, then run `oncemq cluster finalize`)", s.Version, newest, humanize.Nodes(outdated))
 	}
 	return fmt.Sprintf("%d (`oncemq cluster finalize` raises it to %d)", s.Version, newest)
 }
@@ -143,9 +143,9 @@ func describeQuorum(q adminapi.Quorum) string {
 			observers = append(observers, m.Node)
 		}
 	}
-	parts := []string{"leader " + cmdutil.NumberOr(q.Leader, "none"), fmt.Sprint("term ", q.Term), "voters " + cmdutil.FormatNodes(voters)}
+	parts := []string{"leader " + cmdutil.NumberOr(q.Leader, "none"), fmt.Sprint("term ", q.Term), "voters " + humanize.IDs(voters)}
 	if len(observers) > 0 {
-		parts = append(parts, "observers "+cmdutil.FormatNodes(observers))
+		parts = append(parts, "observers "+humanize.IDs(observers))
 	}
 	if q.Moving {
 		parts = append(parts, "members are changing")
@@ -171,7 +171,7 @@ func untilHealthy(s adminapi.Status) (cmdutil.WorkLeft, error) {
 	case s.Affected > 0:
 		return cmdutil.WorkLeft{Steps: s.Affected, Bytes: s.BytesLeft, Text: humanize.Count(int64(s.Affected), "partition") + " left"}, nil
 	case len(down) > 0:
-		return cmdutil.WorkLeft{Steps: 1, Text: "the metadata quorum waits for " + cmdutil.NameNodes(down)}, nil
+		return cmdutil.WorkLeft{Steps: 1, Text: "the metadata quorum waits for " + humanize.Nodes(down)}, nil
 	case s.Quorum.Moving:
 		return cmdutil.WorkLeft{Steps: 1, Text: "the metadata quorum is changing"}, nil
 	}

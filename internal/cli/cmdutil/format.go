@@ -141,16 +141,3 @@ func FormatPartitions(n int) string {
 	}
 	return fmt.Sprintf("%d partitions", n)
 }
-
-// FormatNodes formats node IDs as a comma-separated list.
-func FormatNodes(ids []int32) string {
-	return strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ",")
-}
-
-// NameNodes returns "node 1" or "nodes 1,2".
-func NameNodes(ids []int32) string {
-	if len(ids) == 1 {
-		return "node " + FormatNodes(ids)
-	}
-	return "nodes " + FormatNodes(ids)
-}

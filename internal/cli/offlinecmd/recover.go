@@ -200,7 +200,7 @@ func confirmLost(ctx context.Context, env cmdutil.Env, plan string, lost []int32
 	}
 	phrase := "lose records"
 	if len(lost) > 0 {
-		phrase = "lose " + cmdutil.NameNodes(lost)
+		phrase = "lose " + humanize.Nodes(lost)
 	}
 	typed, err := env.Ask(ctx, fmt.Sprintf("This cannot be undone. Make sure that no lost node runs on its old disk.\n"+
 		"To continue, type %q without the quotes\n> ", phrase))
@@ -327,7 +327,7 @@ func (r recovered) withLost(format string) string {
 	if len(r.Lost) == 0 {
 		return ""
 	}
-	return fmt.Sprintf(format, cmdutil.NameNodes(r.Lost))
+	return fmt.Sprintf(format, humanize.Nodes(r.Lost))
 }
 
 // recoveredMetadata is the output of cluster recover --data.
@@ -373,7 +373,7 @@ func recoverMetadata(ctx context.Context, env cmdutil.Env, dir string, o recover
 			outcome = "becomes the only metadata voter once all survivors run"
 		}
 		_, err = fmt.Fprintf(env.Out, "node %d %s, from term %d, index %d\n"+
-			"start the surviving nodes, then run: oncemq cluster recover --lost %s\n", r.Node, outcome, r.Term, r.Index, cmdutil.FormatNodes(r.Lost))
+			"start the surviving nodes, then run: oncemq cluster recover --lost %s\n", r.Node, outcome, r.Term, r.Index, humanize.IDs(r.Lost))
 	default:
 		_, err = io.WriteString(env.Out, r.plan()+"nothing was changed; --execute carries out this plan\n")
 	}
@@ -384,10 +384,10 @@ func (r recoveredMetadata) plan() string {
 	text := fmt.Sprintf("node %d of cluster %s has the metadata up to term %d, index %d, with %s\n"+
 		"it becomes the only metadata voter (now: %s), and the data directories of the lost nodes (%s) are retired for good\n"+
 		"metadata changes after that position are lost: new topics and partitions, deletions, settings, moves and joined nodes\n",
-		r.Node, r.Cluster, r.Term, r.Index, humanize.Count(int64(r.Topics), "topic"), cmdutil.FormatNodes(r.Voters), cmdutil.FormatNodes(r.Lost))
+		r.Node, r.Cluster, r.Term, r.Index, humanize.Count(int64(r.Topics), "topic"), humanize.IDs(r.Voters), humanize.IDs(r.Lost))
 	if len(r.Others) > 0 {
 		text += fmt.Sprintf("compare the position on the other surviving nodes (%s), and execute this only where term, then index, is highest: "+
-			"a node with newer metadata cancels the recovery\n", cmdutil.FormatNodes(r.Others))
+			"a node with newer metadata cancels the recovery\n", humanize.IDs(r.Others))
 	}
 	return text
 }

@@ -205,7 +205,7 @@ func printDescribedTopics(w io.Writer, list []adminclient.Topic, asJSON bool) er
 			if p.Bytes != nil {
 				size = cmdutil.FormatBytes(float64(*p.Bytes))
 			}
-			rows.Add(p.Partition, cmdutil.NumberOr(p.Leader, "none"), cmdutil.FormatNodes(p.Replicas), cmp.Or(cmdutil.FormatNodes(p.InSync), "?"), cmdutil.NumberOr(p.Begin, "?"), cmdutil.NumberOr(p.End, "?"), size)
+			rows.Add(p.Partition, cmdutil.NumberOr(p.Leader, "none"), humanize.IDs(p.Replicas), cmp.Or(humanize.IDs(p.InSync), "?"), cmdutil.NumberOr(p.Begin, "?"), cmdutil.NumberOr(p.End, "?"), size)
 		}
 		_ = rows.Print(out)
 		printKeyScope(out, t)

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
@@ -89,7 +90,7 @@ func TestReplicationFactorTwoIsWarnedAbout(t *testing.T) {
 
 func TestDeadNodesAreNotInSync(t *testing.T) {
 	for leader, want := range map[int32]string{1: "1,3", -1: ""} {
-		if got := cmdutil.FormatNodes(adminclient.InSync(kadm.PartitionDetail{Leader: leader, ISR: []int32{1, 2, 3}, OfflineReplicas: []int32{2}})); got != want {
+		if got := humanize.IDs(adminclient.InSync(kadm.PartitionDetail{Leader: leader, ISR: []int32{1, 2, 3}, OfflineReplicas: []int32{2}})); got != want {
 			t.Errorf("leader %d: ISR = %q, want %q", leader, got, want)
 		}
 	}

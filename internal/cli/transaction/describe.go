@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
@@ -102,7 +103,7 @@ func printPartitions(out io.Writer, t adminclient.Transaction) {
 	}
 	rows := cmdutil.NewTable("TOPIC", "PARTITIONS")
 	for _, topic := range t.Topics {
-		rows.Add(topic.Topic, cmdutil.FormatNodes(topic.Partitions))
+		rows.Add(topic.Topic, humanize.IDs(topic.Partitions))
 	}
 	_ = rows.Print(out) // the caller's buffer keeps the error
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 )
@@ -61,7 +62,7 @@ func explainWait(t adminclient.Transaction, awaited topicDetails) []string {
 func problemOf(p kadm.PartitionDetail) string {
 	switch {
 	case p.Leader < 0:
-		return "no leader; nodes with a replica: " + cmdutil.FormatNodes(p.Replicas)
+		return "no leader; nodes with a replica: " + humanize.IDs(p.Replicas)
 	case len(p.ISR) < len(p.Replicas):
 		return fmt.Sprintf("only %d of %d replicas in sync", len(p.ISR), len(p.Replicas))
 	}

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
@@ -102,7 +103,7 @@ func (a *Admin) explainDecommissions(nodes []adminapi.Node, reports nodeReports,
 		case stranded[node.ID] > 0:
 			nodes[i].WaitsFor = fmt.Sprintf("a spare node for %d of its replicas: start or add a node, free disk space, or raise partition.max.per.node", stranded[node.ID])
 		case len(down) > 0 && !quorum.Settled():
-			nodes[i].WaitsFor = repairadvice.NameNodes(down) + " to come up and vote on the metadata"
+			nodes[i].WaitsFor = humanize.Nodes(down) + " to come up and vote on the metadata"
 		}
 	}
 }
@@ -226,15 +227,15 @@ func waitsFor(p adminapi.Partition, known leadertable.Leadership, reports nodeRe
 	down := slices.DeleteFunc(slices.Clone(needed), func(id int32) bool { _, up := reports[id]; return up })
 	switch behind := without(needed, known.InSync); {
 	case len(down) > 0:
-		return repairadvice.NameNodes(down) + " to come up"
+		return humanize.Nodes(down) + " to come up"
 	case len(known.Offline) > 0:
-		return "the offline replica on " + repairadvice.NameNodes(known.Offline)
+		return "the offline replica on " + humanize.Nodes(known.Offline)
 	case len(known.Corrupt) > 0:
-		return "the repair of corrupt data on " + repairadvice.NameNodes(known.Corrupt)
+		return "the repair of corrupt data on " + humanize.Nodes(known.Corrupt)
 	case !known.Ready:
 		return "an election"
 	case len(behind) > 0:
-		return repairadvice.NameNodes(behind) + " to catch up"
+		return humanize.Nodes(behind) + " to catch up"
 	}
 	if len(p.Removing) > 0 {
 		return "the verification of the replicas that stay"

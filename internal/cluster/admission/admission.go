@@ -18,13 +18,13 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
-	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -165,7 +165,7 @@ func claimedNode(view *metadata.View, a bootstrap.Application) (int32, error) {
 		return wanted, nil
 	case len(owners) > 1:
 		return 0, fmt.Errorf("%w: %s have the peer address %s; choose the one to replace with --node-id",
-			bootstrap.ErrJoin, repairadvice.NameNodes(owners), a.Address)
+			bootstrap.ErrJoin, humanize.Nodes(owners), a.Address)
 	case wanted != 0:
 		return 0, fmt.Errorf("%w: node %d has the peer address %s, but --node-id is %d",
 			bootstrap.ErrJoin, owners[0], a.Address, wanted)

@@ -8,8 +8,6 @@ package eventlog
 
 import (
 	"log/slog"
-	"strconv"
-	"strings"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
@@ -40,13 +38,4 @@ func (l *Log) Close() { l.summarizer.Close() }
 var eventBreakdown = loglimit.Breakdown{
 	Count: []string{"topic", "leader", "removed", "added", "reason", "peer"},
 	Sum:   []string{"segments", "bytes"},
-}
-
-// formatNodes formats node IDs as Kafka's tools do: 1,2,3.
-func formatNodes(nodes []int32) string {
-	ids := make([]string, len(nodes))
-	for i, node := range nodes {
-		ids[i] = strconv.Itoa(int(node))
-	}
-	return strings.Join(ids, ",")
 }

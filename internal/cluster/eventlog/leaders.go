@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
@@ -180,19 +181,19 @@ func (r *Replica) logISR() {
 	delete(r.owner.unsettled, r)
 	isr := r.currentISR()
 	if removed := without(without(r.isr, isr), without(r.isr, r.staying())); len(removed) > 0 {
-		r.log.Warn("ISR shrank", "isr", formatNodes(isr), "removed", formatNodes(removed))
+		r.log.Warn("ISR shrank", "isr", humanize.IDs(isr), "removed", humanize.IDs(removed))
 	}
 	if added := without(isr, r.isr); len(added) > 0 {
-		r.log.Info("ISR expanded", "isr", formatNodes(isr), "added", formatNodes(added))
+		r.log.Info("ISR expanded", "isr", humanize.IDs(isr), "added", humanize.IDs(added))
 	}
 	r.isr, r.isrSettled = isr, true
 }
 
 func (r *Replica) logQuorumLost() {
 	voters := metadata.NodesOf(r.placement().Voters)
-	attrs := []any{"replicas", formatNodes(voters)}
+	attrs := []any{"replicas", humanize.IDs(voters)}
 	if down := slices.DeleteFunc(voters, r.owner.up); len(down) > 0 {
-		attrs = append(attrs, "unreachable", formatNodes(down))
+		attrs = append(attrs, "unreachable", humanize.IDs(down))
 	}
 	if r.group == datadir.MetadataGroup {
 		r.log.Warn("metadata quorum lost", attrs...)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -191,17 +192,17 @@ func (m *Metadata) QuorumMoved(before, now metadata.Placement) {
 }
 
 func (m *Metadata) logMove(subject string, before, now metadata.Placement, attrs ...any) {
-	attrs = append(attrs, "replicas", formatNodes(metadata.NodesOf(now.Wanted)))
+	attrs = append(attrs, "replicas", humanize.IDs(metadata.NodesOf(now.Wanted)))
 	if len(now.Observers) > 0 {
-		attrs = append(attrs, "observers", formatNodes(metadata.NodesOf(now.Observers)))
+		attrs = append(attrs, "observers", humanize.IDs(metadata.NodesOf(now.Observers)))
 	}
 	if len(now.Lost) > 0 {
-		attrs = append(attrs, "replacing", formatNodes(metadata.NodesOf(now.Lost)))
+		attrs = append(attrs, "replacing", humanize.IDs(metadata.NodesOf(now.Lost)))
 	}
 	switch {
 	case now.Settled() && !before.Settled():
 		m.log.Info(subject+" reassignment completed", attrs...)
 	case !now.Settled() && (!slices.Equal(before.Wanted, now.Wanted) || before.Settled()):
-		m.log.Info(subject+" reassignment started", append(attrs, "previous_replicas", formatNodes(metadata.NodesOf(before.Wanted)))...)
+		m.log.Info(subject+" reassignment started", append(attrs, "previous_replicas", humanize.IDs(metadata.NodesOf(before.Wanted)))...)
 	}
 }

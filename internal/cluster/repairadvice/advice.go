@@ -8,8 +8,8 @@ package repairadvice
 import (
 	"fmt"
 	"slices"
-	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -68,7 +68,7 @@ func ForPartition(t *metadata.Topic, partition int32, table *leadertable.Table, 
 	case len(intact) == 0:
 		return OnCorrupt(t, partition, fittest(corrupt, l, up))
 	case len(intact) <= len(p.Voters)/2 && !slices.ContainsFunc(intact, up):
-		return fmt.Sprintf("start %s, or run `oncemq cluster recover` with --lost for a disk that is gone", NameNodes(intact))
+		return fmt.Sprintf("start %s, or run `oncemq cluster recover` with --lost for a disk that is gone", humanize.Nodes(intact))
 	case len(intact) <= len(p.Voters)/2:
 		return Keep(t.Name, partition, fittest(intact, l, up))
 	case p.Pinned && p.Previous != nil:
@@ -106,13 +106,4 @@ func OnReplicated(t *metadata.Topic, partition, self int32) string {
 	}
 	return "leave it unchanged and start the node: it repairs the replica from the others if it can; if `oncemq cluster status` " +
 		"keeps listing the partition, " + advice
-}
-
-// NameNodes returns "node 1" or "nodes 1,2".
-func NameNodes(ids []int32) string {
-	list := strings.ReplaceAll(strings.Trim(fmt.Sprint(slices.Sorted(slices.Values(ids))), "[]"), " ", ",")
-	if len(ids) == 1 {
-		return "node " + list
-	}
-	return "nodes " + list
 }
