@@ -189,10 +189,9 @@ func (cfg *CoreConfig) prepareCluster(ctx context.Context, env node.Env, n *node
 // startAdmin creates c.Admin, and runs its mover until Close if the node can have peers.
 func (c *Core) startAdmin(ctx context.Context, env node.Env, cfg node.Config) {
 	c.Admin = admin.New(c.Node, admin.Config{
-		PeerAddress: cfg.PeerAddress,
-		Settings:    cfg.Settings,
-		Random:      env.Random,
-		Logger:      env.Logger,
+		Settings: cfg.Settings,
+		Random:   env.Random,
+		Logger:   env.Logger,
 	})
 
 	ctx, c.stopMover = context.WithCancel(context.WithoutCancel(ctx))

@@ -447,7 +447,6 @@ func TestInvalidMirrorsAreNotCreated(t *testing.T) {
 		change func(*adminapi.NewMirror)
 		want   error
 	}{
-		{func(m *adminapi.NewMirror) { m.ValidateOnly = true }, nil},
 		{func(m *adminapi.NewMirror) { m.Topic = "m" }, kerr.TopicAlreadyExists},
 		{func(m *adminapi.NewMirror) { m.Topic = "__dedup_conflicts" }, kerr.InvalidTopicException},
 		{func(m *adminapi.NewMirror) { m.Source.Cluster = "" }, kerr.InvalidRequest},

@@ -128,9 +128,6 @@ func (r *Runtime[M]) Close() {
 	r.tasks.Wait()
 }
 
-// Context returns a context that ends with Close.
-func (r *Runtime[M]) Context() context.Context { return r.running }
-
 // Counts returns the number of shard loads, and of the unreadable records found during them.
 func (r *Runtime[M]) Counts() (loads, skipped int64) { return r.loads.Load(), r.skipped.Load() }
 

@@ -46,7 +46,6 @@ type GroupInspection struct {
 	Topic     string // empty for the metadata group, and if Deleted
 	TopicID   [16]byte
 	Partition int32
-	Replicas  int // the partition's replication factor
 	Group     raftid.Group
 	Dir       string // relative to the data directory
 	// Deleted reports that the topic was deleted. The next start removes the files.
@@ -68,10 +67,10 @@ type GroupInspection struct {
 	// replicas on other nodes.
 	Advice string
 	// LogStart is the log start offset, and Next the offset after the last record.
-	LogStart, Next      batch.Offset
-	Segments, Snapshots int
-	Bytes               int64 // total size of the segments
-	TornBytes           int64 // size of a torn tail that a start would truncate
+	LogStart, Next batch.Offset
+	Segments       int
+	Bytes          int64 // total size of the segments
+	TornBytes      int64 // size of a torn tail that a start would truncate
 	// Prefix describes the compacted prefix and the key runs, whose corruption is in Findings too.
 	// PrefixDigest is the digest of the prefix's records, or nil if there is no prefix or it is
 	// corrupt.
@@ -189,7 +188,7 @@ func (d *directory) inspectPartition(view *metadata.View, t *metadata.Topic, par
 	cfg.LearnsKeys = view.LearnsKeys(t)
 
 	result := d.inspectGroup(cfg)
-	result.Topic, result.TopicID, result.Partition, result.Replicas = t.Name, t.ID, partition, len(t.Partitions[partition].Replicas)
+	result.Topic, result.TopicID, result.Partition = t.Name, t.ID, partition
 	result.OlderValues = result.Salvageable && result.uncoversOlderValues(view, t)
 	if !d.HoldsOnlyReplica(t, partition) {
 		if result.Advice == repairadvice.RepairFileSystem { // a rebuild needs no operator
@@ -220,7 +219,7 @@ func (d *directory) inspectGroup(cfg raftlog.Config) GroupInspection {
 	result.Salvageable, result.Loss, result.LogStart = found.Salvageable, found.Loss, found.LogStart
 	result.wholeLoss = found.Loss
 	result.Loss.Keys = offlinelog.Subtract(found.Loss.Keys, []offlinelog.OffsetRange{{Next: datadir.KeyFloor(found.KeyState)}})
-	result.Segments, result.Snapshots = len(found.Log.Segments), len(found.Snapshots)
+	result.Segments = len(found.Log.Segments)
 	result.Next = max(found.LogStart, found.Log.NextOffset)
 	result.addPrefix(cfg, found.Prefix)
 	for _, s := range found.Log.Segments {

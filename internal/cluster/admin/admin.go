@@ -43,10 +43,9 @@ type Node interface {
 
 // Config has the values that the node was opened with.
 type Config struct {
-	PeerAddress string
-	Settings    settings.Values
-	Random      io.Reader
-	Logger      *slog.Logger
+	Settings settings.Values
+	Random   io.Reader
+	Logger   *slog.Logger
 }
 
 // Admin serves an operator's requests on one node. It is safe for concurrent use.

@@ -50,8 +50,6 @@ type NewMirror struct {
 	Source      MirrorSource      `json:"source"`
 	// Overridden names the configs that the copier must not take from the source.
 	Overridden []string `json:"overridden,omitempty"`
-	// ValidateOnly means that nothing is created.
-	ValidateOnly bool `json:"validate_only,omitempty"`
 }
 
 // MirrorOverride is the argument of OverrideMirrorSettings.

@@ -11,18 +11,17 @@ type Key int16
 
 // The keys that code refers to by name. Other APIs need no constant.
 const (
-	KeyProduce                = Key(kmsg.Produce)
-	KeyFetch                  = Key(kmsg.Fetch)
-	KeyListOffsets            = Key(kmsg.ListOffsets)
-	KeyMetadata               = Key(kmsg.Metadata)
-	KeySaslHandshake          = Key(kmsg.SASLHandshake)
-	KeyApiVersions            = Key(kmsg.ApiVersions)
-	KeyCreateTopics           = Key(kmsg.CreateTopics)
-	KeyDeleteTopics           = Key(kmsg.DeleteTopics)
-	KeySaslAuthenticate       = Key(kmsg.SASLAuthenticate)
-	KeyCreatePartitions       = Key(kmsg.CreatePartitions)
-	KeyConsumerGroupHeartbeat = Key(kmsg.ConsumerGroupHeartbeat)
-	KeyShareFetch             = Key(kmsg.ShareFetch)
+	KeyProduce          = Key(kmsg.Produce)
+	KeyFetch            = Key(kmsg.Fetch)
+	KeyListOffsets      = Key(kmsg.ListOffsets)
+	KeyMetadata         = Key(kmsg.Metadata)
+	KeySaslHandshake    = Key(kmsg.SASLHandshake)
+	KeyApiVersions      = Key(kmsg.ApiVersions)
+	KeyCreateTopics     = Key(kmsg.CreateTopics)
+	KeyDeleteTopics     = Key(kmsg.DeleteTopics)
+	KeySaslAuthenticate = Key(kmsg.SASLAuthenticate)
+	KeyCreatePartitions = Key(kmsg.CreatePartitions)
+	KeyShareFetch       = Key(kmsg.ShareFetch)
 
 	// KeyAdmin is OnceMQ's own API, far from the keys of Kafka and of other brokers.
 	KeyAdmin Key = 20300

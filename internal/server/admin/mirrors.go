@@ -52,7 +52,7 @@ func (m mirrors) create(ctx context.Context, a adminapi.NewMirror) (none struct{
 
 	t := topicCreation{requested: asTopic(a)}
 	t.code, t.text = m.h.newCreationCheck(find).check(&t)
-	if t.code == errcode.None && !a.ValidateOnly && !m.c.AdmitMutation(int(t.spec.Partitions)) {
+	if t.code == errcode.None && !m.c.AdmitMutation(int(t.spec.Partitions)) {
 		t.code, t.text = errcode.ThrottlingQuotaExceeded, request.MsgMutationQuota
 	}
 
@@ -60,7 +60,7 @@ func (m mirrors) create(ctx context.Context, a adminapi.NewMirror) (none struct{
 	maps.Copy(stored, t.spec.Settings)
 	t.spec.Settings = stored
 
-	t.execute(ctx, m.h, a.ValidateOnly)
+	t.execute(ctx, m.h, false)
 	if t.code != errcode.None {
 		return none, rejection{t.code, t.text}
 	}

@@ -33,10 +33,9 @@ type Node struct {
 // AdminThrough returns an Admin that sees n through a wrapper.
 func (n *Node) AdminThrough(wrapper admin.Node) *admin.Admin {
 	return admin.New(wrapper, admin.Config{
-		PeerAddress: n.Config.PeerAddress,
-		Settings:    n.Config.Settings,
-		Random:      n.Env.Random,
-		Logger:      n.Env.Logger,
+		Settings: n.Config.Settings,
+		Random:   n.Env.Random,
+		Logger:   n.Env.Logger,
 	})
 }
 

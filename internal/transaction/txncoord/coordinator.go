@@ -126,8 +126,8 @@ type Stats struct {
 	Commits, Aborts, Timeouts int64
 	// The IDs that were evicted since the start, and the requests that got txn.ErrFull.
 	Evictions, Rejections int64
-	// Loads of partitions since the start, and the unreadable records that they skipped.
-	Loads, SkippedRecords int64
+	// The unreadable records that loads of partitions have skipped since the start.
+	SkippedRecords int64
 
 	// The rest covers the partitions that are loaded.
 	Partitions int
@@ -145,7 +145,7 @@ type Stats struct {
 // Stats does not wait for the shards.
 func (c *Coordinator) Stats() Stats {
 	total := Stats{Commits: c.commits.Load(), Aborts: c.aborts.Load(), Timeouts: c.timeouts.Load()}
-	total.Loads, total.SkippedRecords = c.runtime.Counts()
+	_, total.SkippedRecords = c.runtime.Counts()
 	total.Evictions = c.evictions.Load()
 	total.Rejections = c.rejections.Load()
 
