@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/oncemq/oncemq/internal/base/delay"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/security/certfile"
 	"github.com/oncemq/oncemq/internal/security/clustersecret"
@@ -52,23 +53,9 @@ func (b *Broker) openTLS(listener string, files certfile.Files) (*tls.Config, er
 		}, func() float64 { return float64(r.Failures()) }))
 	ctx, stop := context.WithCancel(context.Background())
 	var reloading sync.WaitGroup
-	reloading.Go(func() { reloadCertificates(ctx, r) })
+	reloading.Go(func() { workqueue.Repeat(ctx, certfile.ReloadInterval, nil, func() { r.Reload() }) })
 	b.cleanups = append(b.cleanups, func() { stop(); reloading.Wait() })
 	return r.Config(), nil
-}
-
-// reloadCertificates follows the files of r until ctx ends.
-func reloadCertificates(ctx context.Context, r *certfile.Reloader) {
-	ticker := time.NewTicker(certfile.ReloadInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-			r.Reload()
-		}
-	}
 }
 
 // PeerTLS says whether the connections between nodes use mutual TLS. The zero value is

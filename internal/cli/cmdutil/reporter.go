@@ -38,6 +38,13 @@ func (n *Reporter) Printf(format string, args ...any) {
 	n.printLine("oncemq: " + escape.Message(fmt.Sprintf(format, args...)))
 }
 
+// Warn prints each warning as a line.
+func (n *Reporter) Warn(warnings []string) {
+	for _, warning := range warnings {
+		n.Printf("warning: %s", warning)
+	}
+}
+
 func (n *Reporter) printLine(line string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

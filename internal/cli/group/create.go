@@ -99,7 +99,7 @@ func (o createOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 		err = fmt.Errorf("%w\nthe queue is not complete; repeat the command to finish it", err)
 	}
 
-	printWarnings(env, q.Warnings)
+	env.Reporter().Warn(q.Warnings)
 	if len(done.Kept) > 0 {
 		env.Reporter().Printf("warning: the group keeps %s; `oncemq group alter` changes settings", strings.Join(settings.Assignments(done.Kept), ", "))
 	}
@@ -111,12 +111,6 @@ func (o createOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 		return errors.Join(printCreated(env.Err, done, false), err)
 	}
 	return cmdutil.PrintJSON(env.Out, done)
-}
-
-func printWarnings(env cmdutil.Env, warnings []string) {
-	for _, warning := range warnings {
-		env.Reporter().Printf("warning: %s", warning)
-	}
 }
 
 func printCreated(w io.Writer, done queue.Created, complete bool) error {

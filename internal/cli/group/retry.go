@@ -126,7 +126,7 @@ func (o retryOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 		err = fmt.Errorf("%w\nsome dead letters were not examined; it is safe to repeat the command", err)
 	}
 
-	printWarnings(env, q.Warnings)
+	env.Reporter().Warn(q.Warnings)
 	printErr := o.print(env, shown)
 
 	env.Reporter().Printf("%v", tally)

@@ -89,9 +89,7 @@ func (o resendOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 		return fmt.Errorf("resend conflict %d of topic %s: %w", o.request.Position, o.request.Topic, err)
 	}
 
-	for _, warning := range result.Warnings {
-		env.Reporter().Printf("warning: %s", warning)
-	}
+	env.Reporter().Warn(result.Warnings)
 	if o.json {
 		return cmdutil.PrintJSON(env.Out, result)
 	}

@@ -117,9 +117,7 @@ func (o describeOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Co
 		return cmdutil.ErrInterrupted
 	}
 	err := printDescribedTopics(env.Out, list, o.json)
-	for _, warning := range append(warnings, growthWarnings(list)...) {
-		env.Reporter().Printf("warning: %s", warning)
-	}
+	env.Reporter().Warn(append(warnings, growthWarnings(list)...))
 	return errors.Join(err, missing.Err())
 }
 

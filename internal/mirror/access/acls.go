@@ -3,6 +3,7 @@ package access
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -64,11 +65,7 @@ func planACLs(source, destination []adminapi.ACL, seen map[adminapi.ACL]bool, se
 	present := setOf(destination)
 
 	// An ACL that both clusters have lost is the destination's own if it is created there again.
-	for a := range seen {
-		if !wanted[a] && !present[a] {
-			delete(seen, a)
-		}
-	}
+	maps.DeleteFunc(seen, func(a adminapi.ACL, _ bool) bool { return !wanted[a] && !present[a] })
 
 	for _, a := range source {
 		seen[a] = true
