@@ -1,11 +1,11 @@
 package leadertable
 
 import (
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
@@ -54,28 +54,19 @@ var errMalformedRow = errors.New("malformed leadership row")
 // leader, or no leader. If any row is malformed, ParseRows returns an error and no rows.
 func ParseRows(from uint32, body []byte) ([]GroupRow, error) {
 	rows := make([]GroupRow, 0, len(body)/(rowBytes+3*8))
-	for len(body) > 0 {
-		if len(body) < rowBytes {
-			return nil, errMalformedRow
+	for in := fields.NewReader(body); len(in.Src) > 0; {
+		r := GroupRow{Group: raftid.Group(in.Uint64())}
+		r.Leader = raftid.Replica(in.Uint64())
+		r.Term = batch.Term(in.Uint32())
+		r.Ready = in.Enum(0, flagReady) == flagReady
+		for range in.Enum(0, inSyncMax) {
+			r.InSync = append(r.InSync, raftid.Replica(in.Uint64()))
 		}
-		r := GroupRow{Group: raftid.Group(binary.BigEndian.Uint64(body)), Row: Row{
-			Leader: raftid.Replica(binary.BigEndian.Uint64(body[8:])),
-			Term:   batch.Term(binary.BigEndian.Uint32(body[16:])),
-		}}
-		flags, count := body[20], int(body[21])
-		body = body[rowBytes:]
-		r.Ready = flags == flagReady
+
 		leads := r.Leader != 0
-		if flags > flagReady || r.Group == metadataGroup || r.Term == 0 || r.Term > maxTerm ||
-			leads && uint32(r.Leader.Node()) != from || !leads && (r.Ready || count > 0) ||
-			count > inSyncMax || len(body) < 8*count {
-			return nil, errMalformedRow
-		}
-		for range count {
-			r.InSync = append(r.InSync, raftid.Replica(binary.BigEndian.Uint64(body)))
-			body = body[8:]
-		}
-		if !slices.IsSortedFunc(r.InSync, cmp.Compare[raftid.Replica]) {
+		if !in.Ok() || r.Group == metadataGroup || r.Term == 0 || r.Term > maxTerm ||
+			leads && uint32(r.Leader.Node()) != from || !leads && (r.Ready || len(r.InSync) > 0) ||
+			!slices.IsSorted(r.InSync) {
 			return nil, errMalformedRow
 		}
 		rows = append(rows, r)

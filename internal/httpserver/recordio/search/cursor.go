@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/recordclient"
@@ -96,26 +97,21 @@ func parseCursor(text string) (*cursor, error) {
 		return nil, recordio.ErrInvalidCursor
 	}
 
-	b = b[1:]
-	b = b[copy(c.topicID[:], b):]
-	b = b[copy(c.fingerprint[:], b):]
-
-	// After the first invalid number, take returns 0, so one check at the end suffices.
-	valid := true
+	r := fields.NewReader(b[1:])
+	r.Fill(c.topicID[:])
+	r.Fill(c.fingerprint[:])
 	take := func(least, most int64) int64 {
-		n, size := binary.Uvarint(b)
-		valid = valid && size > 0 && int64(n) >= least && int64(n) <= most
-		if !valid {
+		n := r.Number(math.MaxInt64)
+		if !r.Require(n >= least && n <= most) {
 			return 0
 		}
-		b = b[size:]
-		return int64(n)
+		return n
 	}
 
 	for _, s := range []*scan.Start{&c.from, &c.to} {
 		s.Kind = scan.StartKind(take(0, int64(scan.StartTime)))
 		s.N = take(0, math.MaxInt64)
-		valid = valid && (s.Kind != scan.StartLast || s.N <= scan.RecordsMax)
+		r.Require(s.Kind != scan.StartLast || s.N <= scan.RecordsMax)
 	}
 
 	first := take(0, math.MaxInt32)
@@ -130,7 +126,7 @@ func parseCursor(text string) (*cursor, error) {
 	seen := make(map[int32]bool)
 	takePartition := func() int32 {
 		partition := int32(take(first, unopened-1))
-		valid = valid && !seen[partition]
+		r.Require(!seen[partition])
 		seen[partition] = true
 		return partition
 	}
@@ -144,7 +140,7 @@ func parseCursor(text string) (*cursor, error) {
 		c.open[i] = &recordclient.Span{Partition: partition, Next: next, Until: next + length, Fixed: true}
 	}
 
-	if !valid || len(b) > 0 {
+	if !r.Done() {
 		return nil, recordio.ErrInvalidCursor
 	}
 	return c, nil
