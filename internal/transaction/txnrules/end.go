@@ -127,7 +127,6 @@ func (m *Machine) decide(e *entry, verdict Verdict) {
 	m.effects.Decisions = append(m.effects.Decisions, Decision{
 		TransactionalID: e.id,
 		Pair:            e.pair,
-		Number:          e.last.number,
 		Verdict:         verdict,
 		Timeout:         e.timeout,
 	})

@@ -252,7 +252,6 @@ type Effects struct {
 type Decision struct {
 	TransactionalID string
 	Pair            txn.Pair
-	Number          txn.Number
 	Verdict         Verdict
 	Timeout         time.Duration
 	// Fenced means that an Init has aborted the transaction, not its producer.
