@@ -11,7 +11,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
@@ -26,8 +25,7 @@ import (
 
 // offline.DiscardCorrupt rejects one of three replicas, whichever of its files are corrupt.
 func TestDiscardRejectsReplicatedPartition(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
 		leader := c.Leader(topic, 0)
@@ -304,8 +302,7 @@ func TestDiscardAfterMoveLeavesPartitionWritable(t *testing.T) {
 // A stopped member's directory is intact, and offline.DiscardCorrupt rejects its replicated
 // partitions.
 func TestInspectClusterMember(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		c.Create(1, nodetest.NewTopic("payments", 2, 3))
 		c.StopAll()

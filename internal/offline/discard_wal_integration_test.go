@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
@@ -19,8 +18,7 @@ import (
 // Wherever the process or the machine stops, the node does not start before every partition has its
 // marks and clamps.
 func TestDiscardWALSurvivesEveryCrash(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.CrashWithWAL(t)
 		nodetest.CorruptFrame(t, c.FS, "gap 3")
 		nodetest.CorruptFrame(t, c.FS, "tail 5")

@@ -42,8 +42,7 @@ func logEnds(found offline.Inspection) (ends []string) {
 }
 
 func TestInspectReplaysWALInMemory(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.CrashWithWAL(t)
 		before := nodetest.Listing(t, c.FS, nodetest.Config.Dir)
 		found, err := offline.Inspect(nodetest.OfflineEnv(c.FS, 2), nodetest.Config.Dir)
@@ -79,8 +78,7 @@ func TestInspectReplaysWALInMemory(t *testing.T) {
 
 // A start reports a segment that ends before the WAL's records for it, and so must Inspect.
 func TestInspectRaisesRecoveryPointsOverWAL(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.CrashWithWAL(t)
 		nodetest.RewriteFile(t, c.FS, nodetest.FilesOf(t, c.FS, raftid.Group(c.Topics["gap"].Partitions[0].Group), ".log")[0], func(b []byte) []byte {
 			return b[:len(b)-1]
@@ -98,8 +96,7 @@ func TestInspectRaisesRecoveryPointsOverWAL(t *testing.T) {
 }
 
 func TestCorruptWALFailsStartAndChangesNothing(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.CrashWithWAL(t)
 		if _, err := offline.DiscardWAL(nodetest.OfflineEnv(c.FS, 2), nodetest.Config.Dir, nodetest.ConfirmedWAL); err == nil || !strings.Contains(err.Error(), "not corrupt") {
 			t.Errorf("DiscardWAL of an intact WAL = %v", err)
@@ -154,8 +151,7 @@ func TestStartWithoutGroupsKeepsWAL(t *testing.T) {
 // Once a log has changed, the frames must not be replayed, even if their file turns out to be
 // intact.
 func TestInterruptedDiscardWALOutlastsCorruption(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.CrashWithWAL(t)
 		intact := bytes.Clone(nodetest.Content(t, c.FS, nodetest.FirstWALFile))
 		nodetest.CorruptFrame(t, c.FS, "gap 3")
@@ -174,8 +170,7 @@ func TestInterruptedDiscardWALOutlastsCorruption(t *testing.T) {
 // Corruption in a segment is left to offline.DiscardCorrupt, whose loss the operator confirms
 // separately.
 func TestDiscardWALLeavesOtherCorruption(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.CrashWithWAL(t)
 		nodetest.CorruptFrame(t, c.FS, "gap 3")
 		nodetest.CorruptBatch(t, c.FS, c.Topics["whole"], 1)
@@ -196,8 +191,7 @@ func TestDiscardWALLeavesOtherCorruption(t *testing.T) {
 
 // The lost frame had the entry that allowed the first segments to be removed.
 func TestDiscardWALRestoresLogStart(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		mem, cfg := memfs.New(), nodetest.SmallSegments()
 		nodetest.WithSmallWAL(&cfg)
 		n := nodetest.OpenWith(t, mem, cfg)
@@ -263,9 +257,7 @@ func TestDiscardWALOnlyOnTheOnlyNode(t *testing.T) {
 
 // Emptying the directory would lose everything, although the cluster once had other nodes.
 func TestDiscardWALAfterClusterHasShrunk(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 1, nodetest.WithSmallWAL)
-		defer c.StopAll()
+	nodetest.InClusterWith(t, 1, nodetest.WithSmallWAL, func(t *testing.T, c *nodetest.Cluster) {
 		n, topic := c.Node(1), c.Create(1, nodetest.NewTopic("payments", 1, 1))
 		second := c.Launch(memfs.New(), node.Config{PeerAddress: "node2:9192", Join: c.Founders()})
 		second.WantNode(2)

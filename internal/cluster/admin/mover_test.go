@@ -39,9 +39,7 @@ func awaitReplicas(t *testing.T, n *nodetest.Node, counts ...int) {
 }
 
 func TestJoinBalancesAndDecommissionEmpties(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		n := c.Node(1)
 		c.Create(1, nodetest.NewTopic("payments", 4, 3))
 		if err := n.Admin.ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); !errors.Is(err, metadata.ErrInvalidReplication) {
@@ -69,9 +67,7 @@ func TestJoinBalancesAndDecommissionEmpties(t *testing.T) {
 
 // A corrupt only replica cannot be copied, so its move to a new node would never end.
 func TestJoinMovesNoCorruptPartition(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 1)
-		defer c.StopAll()
+	nodetest.InCluster(t, 1, func(t *testing.T, c *nodetest.Cluster) {
 		topics := []*metadata.Topic{c.Create(1, nodetest.NewTopic("payments", 1, 1)), c.Create(1, nodetest.NewTopic("orders", 1, 1))}
 		for _, topic := range topics {
 			nodetest.FillAndTrim(t, c.Node(1), topic, 3, 0)
@@ -122,9 +118,7 @@ func TestBalanceOffLeavesNewNodeEmpty(t *testing.T) {
 }
 
 func TestRebalanceMovesPinnedPartitionsOnRequest(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 2)
-		defer c.StopAll()
+	nodetest.InCluster(t, 2, func(t *testing.T, c *nodetest.Cluster) {
 		n, topic := c.Node(1), c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1}, {1}}})
 		for i := range int32(2) {
 			pin := metadata.Move{PartitionID: metadata.PartitionID{Topic: topic.ID, Partition: i}, Nodes: []int32{1}, Pinned: true}
@@ -205,9 +199,7 @@ func awaitObstacle(t *testing.T, n *nodetest.Node, node int32, text string) {
 
 // The metadata chooses node 4 to succeed the voter on node 3, but node 4 is down.
 func TestDecommissionPassesOverSuccessorThatIsDown(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		n := c.Node(1)
 		fourth := c.Launch(memfs.New(), node.Config{PeerAddress: "node4:9192", Join: c.Founders()})
 		fourth.WantNode(4)
@@ -226,9 +218,7 @@ func TestDecommissionPassesOverSuccessorThatIsDown(t *testing.T) {
 }
 
 func TestDecommissionWithoutRoomSaysWhy(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.StopAll()
 		c.CollectLogs()
 		c.Configure = func(cfg *node.Config) { cfg.PartitionsMax = 1 }
@@ -246,9 +236,7 @@ func TestDecommissionWithoutRoomSaysWhy(t *testing.T) {
 }
 
 func TestDrainedNodeLeadsNothing(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{2, 1, 3}}})
 		setState := func(state metadata.NodeState) {
 			if err := c.Node(1).Admin.ChangeNodeState(t.Context(), 2, "", state); err != nil {
@@ -280,9 +268,7 @@ func TestDrainedNodeLeadsNothing(t *testing.T) {
 }
 
 func TestLastActiveNodeCannotBeDrained(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		for i, want := range []error{nil, nil, metadata.ErrConflict} {
 			if err := c.Node(3).Admin.ChangeNodeState(t.Context(), int32(i+1), "", metadata.NodeDrained); !errors.Is(err, want) {
 				t.Fatalf("drain of node %d = %v, want %v", i+1, err, want)
@@ -297,9 +283,7 @@ func TestLastActiveNodeCannotBeDrained(t *testing.T) {
 // A leader that is elected again must not start with the ISR of its earlier term, which may name
 // replicas that have left, and looks like a shrinking ISR once the real one fills.
 func TestReelectedLeaderForgetsItsOldISR(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.StopAll()
 		c.CollectLogs()
 		c.StartAll()
@@ -322,9 +306,7 @@ func TestReelectedLeaderForgetsItsOldISR(t *testing.T) {
 }
 
 func TestTopicsGrowWithTheirCluster(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 1)
-		defer c.StopAll()
+	nodetest.InCluster(t, 1, func(t *testing.T, c *nodetest.Cluster) {
 		n := c.Node(1)
 
 		together := nodetest.NewTopic("payments", 4, -1)

@@ -418,9 +418,7 @@ func TestRecoverSurvivesEveryCrash(t *testing.T) {
 // A topic is created between the two steps of a recovery. The lost nodes return empty, and the
 // survivor stops before they have caught up. They must not elect an empty log.
 func TestVacantVotersReuseNoOffset(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.StopAll()
 		c.MustRecoverMetadata(1, 2, 3)
 		c.MustRestart(1)

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -22,10 +21,7 @@ func summarizeStatus(s adminapi.Status) string {
 
 // Status responds within its timeout while nodes are frozen, with and without a majority.
 func TestStatusWithFrozenNodes(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.Create(1, nodetest.NewTopic("payments", 1, 3))
 		c.Create(1, nodetest.NewTopic("other", 2, 1))
 		await := func(want string, up int, current bool) (s adminapi.Status) {

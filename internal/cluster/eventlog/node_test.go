@@ -3,7 +3,6 @@ package eventlog_test
 import (
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
@@ -15,8 +14,7 @@ import (
 )
 
 func TestMetadataChangesAreLoggedButNotReplayed(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		var logs logtest.Buffer
 		fs := memfs.New()
 		n := nodetest.OpenWithLog(t, fs, nodetest.Config, &logs)
@@ -56,10 +54,7 @@ func TestMetadataChangesAreLoggedButNotReplayed(t *testing.T) {
 }
 
 func TestFailoverAndQuorumLossAreLogged(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.StopAll()
 		c.CollectLogs()
 		c.Configure = func(cfg *node.Config) { cfg.Settings.LeaderBalance = false }

@@ -85,8 +85,7 @@ func TestNodeThatIsDownStillObjectsToDeletion(t *testing.T) {
 // Duplicates store nothing, so they do not count toward retention.bytes, even in segments that also
 // have records.
 func TestDuplicatesPushNoRecordOut(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 1, func(cfg *node.Config) { cfg.Settings.RetentionInterval, cfg.Settings.SegmentBytes = time.Second, 4096 })
 		defer c.StopAll()
 		topic := c.CreateOn("payments", map[string]string{"dedup.by": "key", "retention.bytes": "8192"}, 1)
@@ -112,10 +111,7 @@ func TestDuplicatesPushNoRecordOut(t *testing.T) {
 
 // A leader that has not heard of a longer retention deletes nothing, with or without its lease.
 func TestRetentionNeedsConfirmedMetadata(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.RestartWith(0, nil)
 		leader, follower, _ := c.Roles()
 		n, topic := c.Node(follower), c.CreateOn("payments", map[string]string{"retention.ms": "500"}, follower)
@@ -157,8 +153,7 @@ func TestProducerExpirationNeedsAllNodes(t *testing.T) {
 // One node's clock or setting neither moves the cutoff for committed offsets nor the cluster's
 // time, and both differences are logged and measured.
 func TestOneNodeDrifts(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		c.CollectLogs()
 		c.StopAll()

@@ -17,9 +17,7 @@ import (
 
 // A node stops at a command that it does not know, even one that would be rejected.
 func TestNewerCommandStaysOutOfTheLog(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 3, nodetest.AtOldestVersion)
-		defer c.StopAll()
+	nodetest.InClusterWith(t, 3, nodetest.AtOldestVersion, func(t *testing.T, c *nodetest.Cluster) {
 		for _, n := range c.All() {
 			if err := n.Metadata().ConfirmRetrying(t.Context()); err != nil {
 				t.Fatal(err)
@@ -59,9 +57,7 @@ func TestLeaseOutlastsMetadataFailover(t *testing.T) {
 // After Refresh, every one of many concurrent callers sees a topic created earlier through another
 // node.
 func TestRefreshShowsWhatIsCommitted(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		for i := range 4 {
 			name := fmt.Sprintf("topic%d", i)
 			c.Create(nodetest.NthNode(i, 3), nodetest.NewTopic(name, 1, 3))
@@ -80,14 +76,12 @@ func TestRefreshShowsWhatIsCommitted(t *testing.T) {
 			}
 			all.Wait()
 		}
-		c.StopAll()
 	})
 }
 
 // No caller waits longer than 2 s, however many there are.
 func TestRefreshFailsInTime(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		n := c.Node(1)
 		c.Net.Isolate(c.Address(1))

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -58,8 +57,7 @@ func TestMoveToCorruptReplicaWaitsForItsRepair(t *testing.T) {
 // The leader cannot ask for all these verifications within moves.StepTimeout. The slow link stands
 // in for thousands of partitions on a fast one.
 func TestManySimultaneousMovesAreAllVerified(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		const partitions = 200
 		c := nodetest.StartCluster(t, 4)
 		defer c.StopAll()

@@ -34,9 +34,7 @@ func nodesOf(t *testing.T, n *nodetest.Node) string {
 
 // Nodes that join at once get different IDs. A node keeps its ID over a restart without any list.
 func TestJoinAddsNodes(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.Create(1, nodetest.NewTopic("payments", 1, 3))
 		disk := memfs.New()
 		fourth := c.Launch(disk, node.Config{PeerAddress: "node4:9192", Join: []string{"nobody:9192", c.Address(2)}, ClusterID: c.Node(1).ClusterID()})
@@ -66,9 +64,7 @@ func TestJoinAddsNodes(t *testing.T) {
 
 // A rejected node changes nothing in the cluster, and a used directory stays usable.
 func TestJoinIsRejected(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		before := nodesOf(t, c.Node(1))
 		const address = "node4:9192"
 		foreignDisk := memfs.New()
@@ -104,9 +100,7 @@ func TestJoinIsRejected(t *testing.T) {
 
 // A node that only the asked member cannot reach is not silent.
 func TestNodeConnectedToAnyPeerIsNotReplaced(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		defer c.Net.Hold(c.Address(1), c.Address(3))()
 		defer c.Net.Hold(c.Address(3), c.Address(1))()
 		nodetest.Eventually(t, "node 1 loses node 3", func() bool { return !c.Node(1).Up(3) })
@@ -140,9 +134,7 @@ func awaitVoters(t *testing.T, n *nodetest.Node, topic *metadata.Topic, partitio
 // Each disk in turn is replaced with the same flags, and the last at another address. The producer
 // state survives, although no original disk is left.
 func TestEmptiedDisksAreReplaced(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
 		id := nodetest.ProducerID(t, c.Node(1))
 		for _, nodeID := range nodetest.IDs(1, 3) {
@@ -174,9 +166,7 @@ func TestEmptiedDisksAreReplaced(t *testing.T) {
 
 // The only replica of a partition is not given up without an operator.
 func TestDiskWithOnlyReplicaIsNotReplaced(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.Create(1, nodetest.NewTopic("scratch", 3, 1))
 		c.Kill(3)
 		s := c.Launch(memfs.New(), node.Config{PeerAddress: c.Address(3), Founders: c.Founders()})
@@ -191,9 +181,7 @@ func TestDiskWithOnlyReplicaIsNotReplaced(t *testing.T) {
 
 // Neither of two emptied disks is admitted, and they create no cluster. Putting one back is enough.
 func TestTwoEmptiedDisksWait(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.Kill(1)
 		c.Kill(2)
 		first := c.Launch(memfs.New(), node.Config{PeerAddress: c.Address(1), Founders: c.Founders()})
@@ -308,9 +296,7 @@ func (f *failFrom) String() string { return fmt.Sprint("from ", f.op) }
 // An applicant loses power at each of its disk operations in turn, until it has stored its
 // admission. The cluster admits its directory once.
 func TestAdmissionSurvivesCrashes(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.Kill(3)
 		rng := rand.New(rand.NewPCG(1, 2))
 		for i, flags := range []node.Config{{PeerAddress: c.Address(3), Founders: c.Founders()}, {PeerAddress: "node4:9192", Join: c.Founders()}} {
@@ -375,9 +361,7 @@ func TestDiskIsNotReplacedBesideFaultyReplica(t *testing.T) {
 
 // A node has moved to the address of a dead one, so that address names neither.
 func TestSharedAddressNeedsNodeID(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 5)
-		defer c.StopAll()
+	nodetest.InCluster(t, 5, func(t *testing.T, c *nodetest.Cluster) {
 		c.Kill(4)
 		c.Stop(5)
 		flags := node.Config{PeerAddress: c.Address(4), Join: c.Addresses(1, 2, 3)}

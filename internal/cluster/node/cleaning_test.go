@@ -102,8 +102,7 @@ func TestSmallKeyMapTakesSeveralPasses(t *testing.T) {
 // A pass keeps to its rate, yet ends at once when the node or its replica is closed. It resumes
 // after a restart.
 func TestThrottledPassIsInterruptedAndResumed(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		mem := memfs.New()
 		n, topic := openCleaning(t, mem, nodetest.Config, map[string]string{"log.cleaner.io.max.bytes.per.second": "1000"})
 		start := func() {
@@ -191,8 +190,7 @@ func TestWithdrawnCompactionRemovesNothing(t *testing.T) {
 // A pass that does not fit leaves the reserve and the floor alone. It succeeds as soon as its
 // result fits, although the disk is still below the low-water mark, and so frees it.
 func TestPassOnAFullDisk(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		mem := smallDisk()
 		n, topic := openCleaning(t, mem, smallDiskConfig(), nil)
 		defer nodetest.Close(t, n)
@@ -345,8 +343,7 @@ func TestPolicyChangeNeedsConfirmedMetadata(t *testing.T) {
 
 // The files that a pass has published stay, even if it runs out of space before it frees a segment.
 func TestRetriedPassesLeaveRoomForOffsetCommits(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		const floor = 768 << 10
 		mem, cfg := memfs.New(), smallDiskConfig()
 		mem.SetCapacity(64 << 20)
@@ -373,8 +370,7 @@ func TestRetriedPassesLeaveRoomForOffsetCommits(t *testing.T) {
 // Tombstones whose removal is ordered but not done stay if delete.retention.ms is raised, also
 // across a restart, until they have reached it.
 func TestWithdrawnTombstoneRemovalWaits(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 1, func(cfg *node.Config) { cfg.Settings.CleanerBackoff = time.Second })
 		defer c.StopAll()
 		topic := c.CreateOn("state", nodetest.CompactedSoon(), 1)

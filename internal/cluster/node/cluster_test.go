@@ -46,9 +46,7 @@ func testBootstrap(t *testing.T, count int) {
 }
 
 func TestTopicChangesReachAllNodes(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		for _, id := range c.IDs() {
 			topic := c.Create(id, nodetest.NewTopic(fmt.Sprintf("topic%d", id), 3, -1))
 			for peer, n := range c.All() {
@@ -77,15 +75,12 @@ func TestTopicChangesReachAllNodes(t *testing.T) {
 				})
 			}
 		}
-		c.StopAll()
 	})
 }
 
 // After the leader is killed, the new leader acknowledges retries with their original offsets.
 func TestRetryAfterFailoverIsDeduplicated(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
 		id := nodetest.ProducerID(t, c.Node(1))
 		first := c.Leader(topic, 0)
@@ -104,28 +99,23 @@ func TestRetryAfterFailoverIsDeduplicated(t *testing.T) {
 		if err := c.Start(first); err != nil {
 			t.Fatal(err)
 		}
-		c.StopAll()
 	})
 }
 
 // Open waits for a majority until its context ends.
 func TestStartWaitsForMajority(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.StopAll()
 		if err := c.Start(1); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("start without a majority: %v, want a timeout", err)
 		}
 		c.StartAll()
-		c.StopAll()
 	})
 }
 
 // A waiting start logs the missing peers after 1 s and then every 10 s.
 func TestStartLogsMissingPeers(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		c.StopAll()
 		c.CollectLogs()

@@ -296,9 +296,7 @@ func TestDiskThatNeverVotedIsReplaced(t *testing.T) {
 
 // The metadata group grows from one voter to three, and a disk dies before it has been promoted.
 func TestDiskOfGrowingMetadataGroupIsReplaced(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 1)
-		defer c.StopAll()
+	nodetest.InCluster(t, 1, func(t *testing.T, c *nodetest.Cluster) {
 		n, flags := c.Node(1), node.Config{PeerAddress: "node2:9192", Join: c.Founders()}
 		topic := c.Create(1, nodetest.NewTopic("payments", 1, 1))
 		second := c.Launch(memfs.New(), flags)

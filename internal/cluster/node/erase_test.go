@@ -188,9 +188,7 @@ func TestDeletedDataLeavesEveryFile(t *testing.T) {
 
 // Followers erase too. One that was down meanwhile catches up from the trimmed logs.
 func TestDeletedDataLeavesEveryNode(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 3, eraseConfig)
-		defer c.StopAll()
+	nodetest.InClusterWith(t, 3, eraseConfig, func(t *testing.T, c *nodetest.Cluster) {
 		id := deleteEveryWay(t, c.Node(1), func(topic *metadata.Topic) *nodetest.Node { return c.Node(c.Leader(topic, 0)) })
 		late := c.Create(1, nodetest.NewTopic("late", 1, 3))
 		nodetest.PutKeys(t, c.Node(c.Leader(late, 0)), late, 0, 1, []byte(deletedMarker))

@@ -45,8 +45,7 @@ func checkAfterRetention(t *testing.T, n *nodetest.Node, topic *metadata.Topic, 
 // Nodes that join with a shorter retention do not outvote the first one. A cluster-wide setting
 // overrides the static ones of all nodes.
 func TestJoinedNodesDoNotOutvoteAStaticRetention(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 1, func(cfg *node.Config) { cfg.Settings.Retention = -1 })
 		defer c.StopAll()
 		var n *nodetest.Node
@@ -150,10 +149,7 @@ func TestRevertedRetentionDeletesNothing(t *testing.T) {
 // A peer whose clock is ahead does not make a recent deletion look old, even as the only peer: a
 // producer that outlived the topic continues in its successor.
 func TestRecreationWithAPeersClockAhead(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.Roles()
 		n, topic := c.Node(1), c.CreateOn("payments", nil, 1)
 		id := nodetest.ProducerID(t, n)

@@ -141,9 +141,7 @@ func TestFinalizeSkipsNoNodeThatIsConnectedToAPeer(t *testing.T) {
 
 // withOldestVersion runs a test with three nodes at metadata.VersionMin.
 func withOldestVersion(t *testing.T, test func(*testing.T, *nodetest.Cluster)) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 3, nodetest.AtOldestVersion)
-		defer c.StopAll()
+	nodetest.InClusterWith(t, 3, nodetest.AtOldestVersion, func(t *testing.T, c *nodetest.Cluster) {
 		test(t, c)
 	})
 }
@@ -184,9 +182,7 @@ func TestFinalizeAfterRecoveryLeavesOutLostNodes(t *testing.T) {
 
 // Each Metadata request asks whether the cluster is a fork, which must not wait for a slow disk.
 func TestClusterIDIsKnownWhileIdentityIsWritten(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 1, nodetest.AtOldestVersion)
-		defer c.StopAll()
+	nodetest.InClusterWith(t, 1, nodetest.AtOldestVersion, func(t *testing.T, c *nodetest.Cluster) {
 		c.Stop(1)
 		var armed atomic.Bool
 		writing, release := make(chan struct{}), make(chan struct{})

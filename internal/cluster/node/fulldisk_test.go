@@ -86,8 +86,7 @@ func checkSpace(t testing.TB, mem *memfs.FS, least int64) {
 // retries, reads, DeleteRecords and topic deletion continue. Freed space lets the rejected batch
 // in, once and without a restart.
 func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		mem := smallDisk()
 		n := openWithReserve(t, mem, smallDiskConfig())
 		defer nodetest.Close(t, n)
@@ -136,8 +135,7 @@ func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
 // freed, the first time from the reserve. None fails or is stored twice, and the node keeps
 // running.
 func TestAcceptedBatchesSurviveFullDisk(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		mem := smallDisk()
 		cfg := smallDiskConfig()
 		cfg.Settings.DiskLowWaterBytes = 1 // accept batches until a write fails
@@ -201,8 +199,7 @@ func testParked(
 // A node restarts on a full disk without a reserve. Close does not wait for space. Open waits if it
 // needs any, and then continues by itself.
 func TestRestartOnFullDisk(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		mem := smallDisk()
 		cfg := smallDiskConfig()
 		cfg.Settings.DiskLowWaterBytes = 1
@@ -312,8 +309,7 @@ func (s *toggledInjector) Inject(op errfs.Op) error {
 // Removing a topic's files starts with a write. If that fails on a full disk, the removal resumes
 // when space is freed.
 func TestRemovalResumesAfterFullDisk(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		mem := memfs.New()
 		full := &toggledInjector{Injector: errfs.PathSuffix("state-0000000000000001.tmp", errfs.On(errfs.OpWrite, errfs.ENOSPC))}
 		n := nodetest.OpenWith(t, errfs.Wrap(mem, full), smallDiskConfig())
@@ -336,8 +332,7 @@ func TestRemovalResumesAfterFullDisk(t *testing.T) {
 // A failure to create a partition is not fatal unless written data was lost. The partition is
 // offline until a retry succeeds.
 func TestFailedPartitionCreationIsRetried(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		bad := &toggledInjector{Injector: errfs.On(errfs.OpCreate, errfs.Fail(syscall.EMFILE))}
 		n := nodetest.OpenWith(t, errfs.Wrap(memfs.New(), bad), smallDiskConfig())
 		defer nodetest.Close(t, n)
@@ -361,8 +356,7 @@ func TestFailedPartitionCreationIsRetried(t *testing.T) {
 
 // A full disk triggers retention at once, so expired records free space.
 func TestFullDiskTriggersRetention(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		mem := smallDisk()
 		cfg := smallDiskConfig()
 		cfg.Settings.RetentionInterval, cfg.Settings.Retention = 1000*time.Hour, time.Hour

@@ -181,8 +181,7 @@ func TestDeleteRecordsFreesFullFollower(t *testing.T) {
 // Metadata entries take a part of the space that the emptied index has freed. The replica, whose
 // batches are parked, is then reopened without the space to rebuild that index.
 func TestFullFollowerReopensWithEmptiedIndex(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := startSpaceCluster(t, 1000, nil)
 		defer c.checkFiles()
 		c.fillWithReserve(c.follower)
@@ -196,8 +195,7 @@ func TestFullFollowerReopensWithEmptiedIndex(t *testing.T) {
 }
 
 func TestRetentionFreesFullFollower(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := startSpaceCluster(t, 64, map[string]string{"retention.ms": "8000"})
 		defer c.checkFiles()
 		c.fillWithReserve(c.follower)
@@ -255,8 +253,7 @@ func TestRestartFreesFullFollower(t *testing.T) {
 
 // Batches that arrive between two checks of the free space do not pass the low-water mark.
 func TestFullFollowerStopsAtMarkWithinBurst(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := startSpaceCluster(t, 1000, nil)
 		defer c.checkFiles()
 		c.fill(c.follower, 512<<10)
@@ -271,8 +268,7 @@ func TestFullFollowerStopsAtMarkWithinBurst(t *testing.T) {
 
 // Batches do not use up the released reserve, so the follower keeps its lease and its votes.
 func TestFullFollowerKeepsReserveForVotes(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := startSpaceCluster(t, 1000, nil)
 		defer c.checkFiles()
 		filler, faults := nodetest.DiskFiller{Mem: c.disk(c.follower)}, restartWithFaults(c.Cluster, c.follower)
@@ -305,8 +301,7 @@ func TestFullFollowerKeepsReserveForVotes(t *testing.T) {
 
 // With all disks below the mark, batches are rejected, but a new leader serves and deletes.
 func TestAllNodesBelowMarkCanDelete(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := startSpaceCluster(t, 64, nil)
 		defer c.checkFiles()
 		for _, nodeID := range c.IDs() {

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/node"
@@ -41,8 +40,7 @@ func killedWithWAL(t *testing.T) (*memfs.FS, func(*nodetest.Node)) {
 }
 
 func TestStartAfterKillWaitsForSpaceAtEveryStep(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		left, check := killedWithWAL(t)
 		for i, full := int64(0), true; full; i++ {
 			disk := nodetest.FillsUpAfter(i)
@@ -58,8 +56,7 @@ func TestStartAfterKillWaitsForSpaceAtEveryStep(t *testing.T) {
 }
 
 func TestStartOfClusterNodeWaitsForSpaceAtEveryStep(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := startSpaceCluster(t, 1000, nil)
 		defer c.StopAll()
 		for i, full := int64(0), true; full; i++ {
@@ -81,8 +78,7 @@ func TestStartOfClusterNodeWaitsForSpaceAtEveryStep(t *testing.T) {
 }
 
 func TestWaitForSpaceIsReportedAndCanBeCanceled(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		left, check := killedWithWAL(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()

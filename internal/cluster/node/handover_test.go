@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -30,8 +29,7 @@ type handoverCluster struct {
 
 // runHandoverTest calls test once the only partition of a topic has a record and sleeps.
 func runHandoverTest(t *testing.T, topic string, test func(*testing.T, *handoverCluster)) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := &handoverCluster{Cluster: nodetest.NewCluster(t, 3)}
 		c.Configure = func(cfg *node.Config) {
 			cfg.Settings = smallDiskConfig().Settings

@@ -36,10 +36,7 @@ func hungReads(topic *metadata.Topic) errfs.Fault {
 // A node that is still reading one log gets no leadership, from the balancer, ElectLeader, Drain or
 // an election, and no new replicas. It gets its partitions back soon after it is ready.
 func TestStartingNodeDoesNotLead(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		healthy := c.Create(2, node.NewTopic{Name: "healthy", Assignment: [][]int32{{1, 2, 3}}})
 		large := c.Create(2, node.NewTopic{Name: "large", Assignment: [][]int32{{1}}})
 		faults := restartWithFaults(c, 1)
@@ -90,10 +87,7 @@ func TestStartingNodeDoesNotLead(t *testing.T) {
 
 // One hung read moves all of a node's leadership, until its reads have worked for a while.
 func TestHungReadMovesLeadership(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		topic := c.Create(2, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}, {1, 3, 2}}})
 		faults := restartWithFaults(c, 1)
 		if err := c.Start(1); err != nil {
@@ -134,10 +128,7 @@ func TestHungReadMovesLeadership(t *testing.T) {
 
 // Nodes whose reads hung a while ago do not slow a failover.
 func TestProbationDoesNotSlowFailover(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
 		for _, id := range []int32{2, 3} {
 			faults := restartWithFaults(c, id)
@@ -158,10 +149,7 @@ func TestProbationDoesNotSlowFailover(t *testing.T) {
 
 // A node whose reads hang rejects consumers, and its peers send it none until its probation ends.
 func TestNodeWithHungReadsDoesNotServeAsFollower(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		faults := restartWithFaults(c, 2)
 		if err := c.Start(2); err != nil {
 			t.Fatal(err)

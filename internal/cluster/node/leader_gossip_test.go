@@ -4,7 +4,6 @@ package node_test
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
@@ -16,9 +15,7 @@ import (
 // The link between nodes 2 and 3 comes back in one direction first: node 3 connects to node 2 and
 // sends its rows, and node 2 cannot connect to node 3 yet.
 func TestLeadersAreKnownAfterOneWayLinkFault(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		onThree := c.Create(1, node.NewTopic{Name: "on-three", Assignment: [][]int32{{3}}})
 		release := c.Net.Hold(c.Address(3), c.Address(2))
 		nodetest.Advance(10 * time.Second)
@@ -44,10 +41,7 @@ func TestLeadersAreKnownAfterOneWayLinkFault(t *testing.T) {
 // A node whose link to another is down still tells clients which partitions that node leads, until
 // no node can reach it.
 func TestLeadersAreKnownAcrossBrokenLink(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		before := c.Create(2, node.NewTopic{Name: "before", Assignment: [][]int32{{3, 1, 2}}})
 		defer c.Net.Hold(c.Address(3), c.Address(2))()
 		n := c.Node(2)

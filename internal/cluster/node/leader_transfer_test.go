@@ -22,9 +22,7 @@ import (
 // Drain transfers all leadership, including the metadata group's, so the shutdown causes no
 // election.
 func TestDrainTransfersAllLeadership(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		topic := c.Create(2, nodetest.NewTopic("many", 9, 3))
 		for id, n := range c.All() {
 			awaitInSync(c, len(topic.Partitions)+1)
@@ -48,15 +46,12 @@ func TestDrainTransfersAllLeadership(t *testing.T) {
 			}
 		}
 		awaitInSync(c, len(topic.Partitions)+1)
-		c.StopAll()
 	})
 }
 
 // Nodes that drain concurrently do not keep transferring leadership to each other.
 func TestConcurrentDrainsFinishQuickly(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		topic := c.Create(1, nodetest.NewTopic("payments", 9, 3))
 		for i := range topic.Partitions {
 			c.Leader(topic, int32(i))
@@ -70,15 +65,12 @@ func TestConcurrentDrainsFinishQuickly(t *testing.T) {
 		if took := time.Since(start); took > 2*time.Second {
 			t.Errorf("Drain took too long: %v", took)
 		}
-		c.StopAll()
 	})
 }
 
 // With connected but frozen transferees, Drain returns at its 6 s deadline, and Close soon after.
 func TestDrainWithFrozenTransfereesHonorsDeadline(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		topic := c.Create(1, nodetest.NewTopic("payments", 9, 3))
 		for i := range topic.Partitions {
 			c.Leader(topic, int32(i))
@@ -97,13 +89,11 @@ func TestDrainWithFrozenTransfereesHonorsDeadline(t *testing.T) {
 			t.Errorf("Close took %v, want at most 3s", took)
 		}
 		thaw()
-		c.StopAll()
 	})
 }
 
 func TestDrainWithoutTransfereesReturnsQuickly(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		topic := c.Create(1, nodetest.NewTopic("payments", 3, 3))
 		for i := range topic.Partitions {
@@ -123,9 +113,7 @@ func TestDrainWithoutTransfereesReturnsQuickly(t *testing.T) {
 // The preferred replica leads again after ElectLeader on any node, or by itself a few seconds after
 // its node returns.
 func TestPreferredLeaderElection(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
@@ -165,7 +153,6 @@ func TestPreferredLeaderElection(t *testing.T) {
 				t.Errorf("leader balancing took too long: %v", took)
 			}
 		}
-		c.StopAll()
 	})
 }
 
@@ -199,10 +186,7 @@ func TestLeaderBalanceFollowsSettings(t *testing.T) {
 
 // Leader balancing waits ever longer for a node whose connections keep breaking, and only for it.
 func TestLeaderBalanceWaitsForStableConnection(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.Configure = func(cfg *node.Config) { cfg.Settings.LeaderBalanceInterval = time.Second }
 		c.StopAll()
 		c.StartAll()
@@ -241,8 +225,7 @@ func TestLeaderBalanceWaitsForStableConnection(t *testing.T) {
 
 // A corrupt replica goes offline, and the other replicas serve the partition.
 func TestPartitionSurvivesCorruptReplica(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 3, nodetest.HoldRebuilds) // a corrupt tail needs a rebuild
 		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
 		id := nodetest.ProducerID(t, c.Node(1))
@@ -312,11 +295,8 @@ func TestDecliningPreferredLeaderDelaysNoProducer(t *testing.T) {
 // ElectLeader fails within 5 s if the preferred replica is in sync but declines, here because its
 // node is not ready.
 func TestElectLeaderFailsIfPreferredDeclines(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
-		defer c.StopAll()
 		preferred := topic.Partitions[0].Replicas[0]
 		c.Node(preferred).Parts().Ready.Store(false)
 		nodetest.Advance(time.Minute)

@@ -49,8 +49,7 @@ func TestLostNewestWriteOverwritesNoIntactCopy(t *testing.T) {
 // Nodes 1, 4 and 5 have the newest record. After a power loss node 1 has lost it and node 5 is
 // gone. Nodes 1 to 3 are a majority, but node 4 has answered and has the longer log.
 func TestWaitForAbsentVoterEndsWithLongestLog(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := &nodetest.Corruptible{Cluster: nodetest.StartClusterWith(t, 5, func(cfg *node.Config) {
 			cfg.Settings.SegmentEntries, cfg.Settings.WALBytes, cfg.Settings.LeaderBalanceInterval = 1000, 0, 2*time.Second
 		})}
@@ -139,8 +138,7 @@ func TestRestartOfAllNodesNeedsNoOperator(t *testing.T) {
 // A corrupt partition never catches up, so a doubt about it would never end.
 // On a single node no vote depends on it.
 func TestSingleNodeRecordsNoDoubt(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		mem := memfs.New()
 		n := nodetest.Open(t, mem, 1)
 		topic := nodetest.Create(t, n, "payments", 1)

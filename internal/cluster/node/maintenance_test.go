@@ -19,8 +19,7 @@ import (
 // The node's producer limit holds across partitions. The least recently used producers are evicted,
 // but none below the minimum age. While all are too young, new producers get a retriable error.
 func TestNodeEvictsIdlestProducersAtLimit(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		const limit, minAge = 40, 10 * time.Minute
 		cfg := nodetest.Config
 		cfg.Settings.ProducersPerNode = limit
@@ -99,8 +98,7 @@ func testProducerLimit(t *testing.T, n *nodetest.Node, topics []*metadata.Topic,
 
 // A topic that has taken all producers of a node leaves another one a sixteenth more.
 func TestFullNodeAdmitsTheProducersOfASmallTopic(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		const limit = 32
 		c := nodetest.NewCluster(t, 1)
 		c.CollectLogs()
@@ -132,8 +130,7 @@ func TestFullNodeAdmitsTheProducersOfASmallTopic(t *testing.T) {
 }
 
 func TestExpiryAndRetentionRunWhileIdle(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		cfg := nodetest.SmallSegments()
 		cfg.Settings.ProducerExpiryInterval, cfg.Settings.RetentionInterval = 10*time.Minute, 30*time.Minute
 		cfg.Settings.ProducerExpiration, cfg.Settings.Retention = time.Hour, 5*time.Hour

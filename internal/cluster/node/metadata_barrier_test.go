@@ -71,10 +71,7 @@ func TestDeletionWaitsForAnIsolatedNode(t *testing.T) {
 // A creation must not follow a deletion that its barrier has not covered, because a node with a
 // lease could then take the deleted topic for the new one.
 func TestCreationDoesNotOvertakeTheBarrier(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		leader, follower, third := c.Roles()
 		n, spec := c.Node(leader), node.NewTopic{Name: "payments", Assignment: [][]int32{{leader}}}
 		first := c.Create(leader, spec)
@@ -101,10 +98,7 @@ func TestCreationDoesNotOvertakeTheBarrier(t *testing.T) {
 
 // Deleting and creating a topic again waits for no lease while all nodes respond.
 func TestDeletionIsQuickWithAllNodesUp(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.Roles()
 		for i := range 6 {
 			start := time.Now()
@@ -126,10 +120,7 @@ func TestDeletionIsQuickWithAllNodesUp(t *testing.T) {
 // A deletion does not wait for the fsync of a batch on another node. That batch precedes the deletion
 // even if it is acknowledged later, and nothing that is sent after the deletion shares its result.
 func TestBatchStalledAcrossDeletionStaysInItsTopic(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		leader, follower, _ := c.Roles()
 		var stall atomic.Bool
 		c.Stop(follower)

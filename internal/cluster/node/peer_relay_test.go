@@ -123,10 +123,7 @@ func TestForwardedChangeIsAppliedOnce(t *testing.T) {
 
 // Peer requests that are too short, or that would relay a call twice, fail.
 func TestMalformedCallsAreRejected(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		for method, bodies := range map[uint8][][]byte{
 			peercall.ProposeOnce: {nil, make([]byte, 7)},
 			peercall.Status:      {nil},

@@ -148,10 +148,7 @@ func TestFailedStartsDoNotHideRestoredDirectory(t *testing.T) {
 // A restored node that only a peer without memory of it could judge stops when another one returns.
 // That one keeps the metadata that the two others have outvoted, and says so instead of starting.
 func TestRestoredNodeStopsWhenAWitnessReturns(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.Stop(2)
 		c.Stop(3)
 		older := c.CopyOf(3)
@@ -199,10 +196,7 @@ func TestPowerLossIsNotARestore(t *testing.T) {
 
 // All nodes move at once, one of them to the old address of another, and get one seed.
 func TestAllAddressesChange(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
 		addresses := []string{"new1:9192", c.Address(1), "new3:9192"}
 		for _, seeds := range [][]string{addresses[2:], nil} { // the second start needs no seed
@@ -273,10 +267,7 @@ func TestRetiredDiskIsRejected(t *testing.T) {
 // A node that does not vote is a peer of all, also of one that missed its join, but counts for no
 // majority.
 func TestNonVotingNode(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.Stop(3)
 		c.MustStartAt(4, "node4:9192", c.Address(1))
 		c.MustRestart(3)
@@ -309,10 +300,7 @@ func TestNonVotingNode(t *testing.T) {
 }
 
 func TestRemovedNodeStops(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		fatal := c.MustStartAt(4, "node4:9192", c.Address(1))
 		for _, state := range []metadata.NodeState{metadata.NodeDecommissioning, metadata.NodeRemoved} {
 			nodetest.Eventually(t, "node 4 is "+string(state), func() bool {
@@ -332,10 +320,7 @@ func TestRemovedNodeStops(t *testing.T) {
 
 // A node returns when the only running voters are nodes that joined while it was down.
 func TestLaggingNodeMeetsOnlyNewNodes(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.Stop(3)
 		c.MustStartAt(4, "node4:9192", c.Address(1))
 		c.MustStartAt(5, "node5:9192", c.Address(1))
@@ -361,10 +346,7 @@ func TestLaggingNodeMeetsOnlyNewNodes(t *testing.T) {
 
 // A peers file that is corrupt, or is another node's, does not keep a node from starting.
 func TestUnusablePeersFileIsIgnored(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 2)
-		defer c.StopAll()
+	nodetest.InCluster(t, 2, func(t *testing.T, c *nodetest.Cluster) {
 		c.StopAll()
 		name := path.Join(nodetest.Config.Dir, nodetest.PeersName)
 		dir := nodetest.DirOn(c.Disk(2), c.Boot(2))

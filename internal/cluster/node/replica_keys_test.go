@@ -5,7 +5,6 @@ package node_test
 import (
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/node"
@@ -16,10 +15,7 @@ import (
 // A merge rests as long as it has worked, and ends before it takes the disk below its low-water
 // mark.
 func TestKeyMergeIsPaced(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 1)
-		defer c.StopAll()
+	nodetest.InCluster(t, 1, func(t *testing.T, c *nodetest.Cluster) {
 		n := c.Node(1)
 		pause := n.KeyMergePause()
 		nodetest.Advance(50 * time.Millisecond)
@@ -37,8 +33,7 @@ func TestKeyMergeIsPaced(t *testing.T) {
 
 // The keys of a sleeping partition expire, even if no retention or producer check runs.
 func TestIdlePartitionExpiresItsKeys(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) {
 			cfg.Settings.RetentionInterval, cfg.Settings.ProducerExpiryInterval = time.Hour, time.Hour
 		})

@@ -9,9 +9,7 @@ import (
 )
 
 func TestKeyTotalsAreReplicated(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		topic := c.CreateOn("payments", map[string]string{"dedup.by": "key"}, 1, 2, 3)
 		leader := c.Leader(topic, 0)
 		for _, r := range []int{0, 0, 1} {

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
@@ -44,10 +43,7 @@ func concurrently(t *testing.T, n int, f func(i int) error) {
 
 // Topics that are planned before any of them is in the metadata are still spread over the nodes.
 func TestConcurrentTopicsAreBalanced(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		n := metadataFollower(c)
 		if _, err := n.CreateTopic(t.Context(), nodetest.NewTopic("validated", 1, 1), true); err != nil {
 			t.Fatal(err)
@@ -77,10 +73,7 @@ func TestConcurrentTopicsAreBalanced(t *testing.T) {
 // A peer serves 64 calls of a node at a time, and the node's lease needs one of them. Virtual time
 // passes only if a call is rejected and retried.
 func TestConcurrentChangesShareMetadataRounds(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		n := metadataFollower(c)
 		topic := c.Create(n.NodeID(), nodetest.NewTopic("payments", 1, 1))
 		began := time.Now()
@@ -99,10 +92,7 @@ func TestConcurrentChangesShareMetadataRounds(t *testing.T) {
 
 // The partitions that remain when a request times out must not all be transferred at once.
 func TestElectLeaderAfterTimeoutTransfersNothing(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
 		nodetest.Advance(2 * leadership.RebalanceDelay)
 		if err := c.Node(1).Transfer(1, 2); err != nil {
@@ -123,10 +113,7 @@ func TestElectLeaderAfterTimeoutTransfersNothing(t *testing.T) {
 
 // Clients learn why a change timed out, but not how the calls to the peers failed.
 func TestTimeoutWithoutAMajorityHasAMessageForClients(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		n := metadataFollower(c)
 		defer c.Net.Freeze(c.Address(n.NodeID()))()
 		for _, x := range []struct {
@@ -147,10 +134,7 @@ func TestTimeoutWithoutAMajorityHasAMessageForClients(t *testing.T) {
 }
 
 func TestConcurrentlyAddedPartitionsAreBalanced(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		n := metadataFollower(c)
 		topics := make([]*metadata.Topic, 6)
 		for i := range topics {

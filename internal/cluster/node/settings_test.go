@@ -32,10 +32,7 @@ func set(assignments map[string]string) metadata.Change { return metadata.Change
 // Dynamic settings reach every replica with Kafka's precedence. They survive a restart, and reach a
 // node that catches up from a metadata snapshot.
 func TestDynamicSettingsReachAllReplicas(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.Configure = func(cfg *node.Config) { cfg.Settings.SegmentEntries, cfg.Settings.MessageBytes = 16, 5000 }
 		c.StopAll()
 		c.StartAll()

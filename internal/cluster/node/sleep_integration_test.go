@@ -20,10 +20,7 @@ import (
 // More replicas than may start at once. Only those whose first offer crosses another message wait
 // for the next heartbeat.
 func TestNewPartitionsSleepOnceElected(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		topic := c.Create(1, nodetest.NewTopic("new", 300, 3))
 		if awake := awakeReplicas(c); awake > 600 {
 			t.Errorf("%d of 900 replicas are awake after the creation", awake)
@@ -86,8 +83,7 @@ func TestSleepingPartitionsFailOverAndSleepWithoutNode(t *testing.T) {
 }
 
 func TestSleepingLeadersTransferLeadershipUnderCondition(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c, topic := startSleeping(t, 6, nil)
 		defer c.StopAll()
 		c.Node(3).Parts().Draining.Store(true)
@@ -147,10 +143,7 @@ func TestSleepingLeaderFindsFollowerThatIsNotDown(t *testing.T) {
 
 // Maintenance wakes a partition only if it has an entry to write, and reaches the followers too.
 func TestSleepingPartitionExpiresDataAndIsDeleted(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.RestartWith(3, func(v *settings.Values) { v.ProducerExpiration = 10 * time.Second })
 		topic := c.CreateOn("idle", map[string]string{"retention.ms": "20000", "segment.ms": "10000"}, 1, 2, 3)
 		if ack := nodetest.ProduceAt(t, c.Node(c.Leader(topic, 0)), topic, 0, nodetest.ProducerID(t, c.Node(1)), 0); ack.Err != nil {

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
@@ -22,8 +21,7 @@ import (
 )
 
 func TestFoundersLogAndPinTheClusterID(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		otherID := c.Node(1).ClusterID()
 		c.StopAll()
@@ -64,9 +62,7 @@ func TestFoundersLogAndPinTheClusterID(t *testing.T) {
 // A founder that crashed after storing the cluster id, but before creating its state file, still
 // belongs to that cluster.
 func TestClusterIDOfFounderWithoutStateFile(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 1)
+	nodetest.InCluster(t, 1, func(t *testing.T, c *nodetest.Cluster) {
 		c.StopAll()
 		c.SetDisk(1, memfs.New())
 		e := nodetest.Env(t, c.Disk(1), 0)
@@ -81,7 +77,6 @@ func TestClusterIDOfFounderWithoutStateFile(t *testing.T) {
 		}
 		c.Configure = func(cfg *node.Config) { cfg.ClusterID = bootstrap.FormatClusterID(identity.Cluster()) }
 		c.StartAll()
-		c.StopAll()
 	})
 }
 

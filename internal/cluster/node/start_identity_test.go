@@ -148,9 +148,7 @@ func TestRestartDoesNotWaitForPeerThatWasGone(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			nodetest.InBubble(t, func(t *testing.T) {
-				c := nodetest.StartCluster(t, 3)
-				defer c.StopAll()
+			nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 				defer c.Net.Freeze()()
 				test.before(c)
 				for restart := range 2 {
@@ -168,9 +166,7 @@ func TestRestartDoesNotWaitForPeerThatWasGone(t *testing.T) {
 
 // A node that waits for admission remembers nothing, so nobody waits for its verdict.
 func TestBlankPeerDoesNotDelayStart(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.StopAll()
 		c.SetDisk(3, memfs.New())
 		began := time.Now()

@@ -36,8 +36,7 @@ func startLimitedCluster(t *testing.T, limit int) *nodetest.Cluster {
 
 // The partition limit of every node that would hold a replica counts, also while that node is down.
 func TestPartitionLimitOfPeerIsEnforced(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := startLimitedCluster(t, 4)
 		defer c.StopAll()
 		n := c.Node(1)
@@ -70,8 +69,7 @@ func TestPartitionLimitOfPeerIsEnforced(t *testing.T) {
 
 // Concurrent requests to one node fill a peer exactly to its limit.
 func TestConcurrentCreationsFillPeerToItsLimit(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := startLimitedCluster(t, 8)
 		defer c.StopAll()
 		var created atomic.Int32
@@ -256,8 +254,7 @@ func TestDeleteTopicHonorsDeadline(t *testing.T) {
 }
 
 func TestPartitionLimitsLogTheLargestHolder(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.NewCluster(t, 1)
 		c.CollectLogs()
 		c.Configure = func(cfg *node.Config) { cfg.PartitionsMax = 5 }

@@ -72,9 +72,7 @@ func TestLeadersAreEvenAfterAnyCreationsAndGrowth(t *testing.T) {
 }
 
 func TestTopicsThatAreKeptTogetherAndCreatedAtOnceAreSharedOut(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		c.Create(1, node.NewTopic{Name: "plain", Assignment: slices.Repeat([][]int32{{2, 1, 3}, {3, 1, 2}, {1, 2, 3}}, 2)})
 
 		var creations sync.WaitGroup
@@ -89,9 +87,7 @@ func TestTopicsThatAreKeptTogetherAndCreatedAtOnceAreSharedOut(t *testing.T) {
 }
 
 func TestLeadersFollowARebalanceSoon(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		n := c.Node(1)
 		for i, leader := range []int32{1, 1, 1, 1, 1, 2} {
 			c.Create(1, node.NewTopic{Name: fmt.Sprint("t", i), Assignment: slices.Repeat([][]int32{{leader, 3 - leader, 3}}, 2), Settings: keysIn("topic", "")})
@@ -122,9 +118,7 @@ type keptTogether struct {
 }
 
 func withTopicKeptTogether(t *testing.T, test func(*testing.T, keptTogether)) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		together := map[string]string{settings.PlacementSetting: "together"}
 		topic := c.Create(2, node.NewTopic{Name: "payments", Assignment: slices.Repeat([][]int32{{1, 3, 2}}, 6), Settings: together})
 		nodetest.Advance(2 * leadership.RebalanceDelay) // past the balancing that the start causes

@@ -33,9 +33,7 @@ func countReplicaLists(topic *metadata.Topic) int {
 }
 
 func TestNewAndAddedPartitionsFollowThePlacement(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 4)
-		defer c.StopAll()
+	nodetest.InCluster(t, 4, func(t *testing.T, c *nodetest.Cluster) {
 		n := c.Node(1)
 		for name, test := range map[string]struct {
 			own        map[string]string
@@ -74,9 +72,7 @@ func TestNewAndAddedPartitionsFollowThePlacement(t *testing.T) {
 }
 
 func TestTopicsThatAreKeptTogetherGetDifferentLeaders(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		for _, name := range []string{"a", "b", "c"} {
 			c.Create(1, node.NewTopic{Name: name, Partitions: 4, Replication: 3, Settings: keysIn("topic", "")})
 		}
@@ -91,9 +87,7 @@ func TestTopicsThatAreKeptTogetherGetDifferentLeaders(t *testing.T) {
 func TestSpreadTopicIsEvenAlthoughOtherTopicsAreNot(t *testing.T) {
 	for _, nodes := range []int{3, 4} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
-			nodetest.InBubble(t, func(t *testing.T) {
-				c := nodetest.StartCluster(t, nodes)
-				defer c.StopAll()
+			nodetest.InCluster(t, nodes, func(t *testing.T, c *nodetest.Cluster) {
 				n := c.Node(1)
 				c.Create(1, node.NewTopic{Name: "large", Partitions: 20, Replication: 3, Settings: keysIn("topic", "")})
 
@@ -239,9 +233,7 @@ func TestLeadersReuniteWhileThePreferredOneIsDown(t *testing.T) {
 		"isolated": func(c *nodetest.Cluster) { c.Net.Isolate(c.Address(1)) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			nodetest.InBubble(t, func(t *testing.T) {
-				c := nodetest.StartCluster(t, 3)
-				defer c.StopAll()
+			nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 				topic := c.Create(2, node.NewTopic{Name: "payments", Assignment: slices.Repeat([][]int32{{1, 3, 2}}, 6), Settings: keysIn("topic", "")})
 				nodetest.Advance(2 * leadership.RebalanceDelay) // past the balancing that the start causes
 				leaders := func() (nodes []int32) {
@@ -281,9 +273,7 @@ func TestLeadersReuniteWhileThePreferredOneIsDown(t *testing.T) {
 }
 
 func TestChangeOfScopeKeepsThePlacement(t *testing.T) {
-	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 1)
-		defer c.StopAll()
+	nodetest.InCluster(t, 1, func(t *testing.T, c *nodetest.Cluster) {
 		for _, test := range []struct {
 			from, to string
 			want     settings.Placement
@@ -302,9 +292,7 @@ func TestChangeOfScopeKeepsThePlacement(t *testing.T) {
 func TestLeadersFollowReorderedReplicasSoon(t *testing.T) {
 	for _, placement := range []string{"together", "spread"} {
 		t.Run(placement, func(t *testing.T) {
-			nodetest.InBubble(t, func(t *testing.T) {
-				c := nodetest.StartCluster(t, 3)
-				defer c.StopAll()
+			nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 				topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}, Settings: keysIn("topic", placement)})
 				nodetest.Advance(2 * leadership.RebalanceDelay) // past the balancing that the start causes
 

@@ -43,8 +43,7 @@ func TestCompressionSettingsReachPartitionStatus(t *testing.T) {
 }
 
 func TestExtremeRetentionHasItsEffect(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		brief := nodetest.Config
 		brief.Settings.Retention = time.Hour
 		n := nodetest.OpenWith(t, memfs.New(), brief)
@@ -99,8 +98,7 @@ func TestLimitsForClientsDoNotApplyToOffsetsTopic(t *testing.T) {
 }
 
 func TestMinISRAboveReplicationFactorIsCappedWithWarning(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		const warning = `acks=all waits for all replicas" topic=payments min_insync_replicas=2147483647 replication_factor=1`
 		var logs logtest.Buffer
 		fs := memfs.New()
@@ -124,10 +122,7 @@ func TestMinISRAboveReplicationFactorIsCappedWithWarning(t *testing.T) {
 // Once a change of dedup.by has succeeded, no node writes under the old settings. That takes no
 // time while all nodes respond.
 func TestChangeOfKeysWaitsForAnIsolatedNode(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		leader, follower, _ := c.Roles()
 		n, topic := c.Node(follower), c.CreateOn("payments", nil, follower)
 		id, began := nodetest.ProducerID(t, n), time.Now()
@@ -243,10 +238,7 @@ func TestPartitionsOfATopicShareTheSecretOfTheirKeys(t *testing.T) {
 
 // Only a caller that skips validation can store this combination.
 func TestTopicScopeWithContentFallsBackToPartitionScope(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := nodetest.StartCluster(t, 3)
-		defer c.StopAll()
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		topic := c.CreateOn("payments", map[string]string{"dedup.by": "content", "dedup.scope": "topic"}, 1)
 		for range 2 {
 			nodetest.PutKeys(t, c.Node(1), topic, 0, 1, []byte("same"))

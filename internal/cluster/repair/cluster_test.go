@@ -140,8 +140,7 @@ func TestUnpatchableNodeSaysToEmptyTheDirectory(t *testing.T) {
 // The only replica serves the records around what startup has found, keeps deleted ones deleted,
 // and rejects writes.
 func TestOnlyReplicaIsReadOnlyAfterCorruptStart(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		fs := memfs.New()
 		n := nodetest.Open(t, fs, 1)
 		id, topic := nodetest.ProducerID(t, n), nodetest.Create(t, n, "payments", 1)
@@ -207,8 +206,7 @@ func TestReadOnlyReplicaWithCorruptLogStartEntry(t *testing.T) {
 
 // The scrubber keeps to its rate, continues its pass after restarts, and then rests for a week.
 func TestScrubberContinuesAcrossRestarts(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		fs, cfg := memfs.New(), nodetest.SmallSegments()
 		cfg.Settings.ScrubRate = repair.ScrubFileCost / 20 // a segment takes 20 s
 		n := nodetest.OpenWith(t, fs, cfg)

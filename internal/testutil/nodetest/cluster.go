@@ -72,6 +72,20 @@ func StartClusterWith(t *testing.T, count int, configure func(*node.Config)) *Cl
 	return c
 }
 
+// InCluster is InBubble with a cluster of count nodes, which it starts and stops.
+func InCluster(t *testing.T, count int, test func(*testing.T, *Cluster)) {
+	InClusterWith(t, count, nil, test)
+}
+
+// InClusterWith is InCluster with Cluster.Configure set from the first start.
+func InClusterWith(t *testing.T, count int, configure func(*node.Config), test func(*testing.T, *Cluster)) {
+	InBubble(t, func(t *testing.T) {
+		c := StartClusterWith(t, count, configure)
+		defer c.StopAll()
+		test(t, c)
+	})
+}
+
 // StartAll starts all nodes at once.
 func (c *Cluster) StartAll() {
 	c.T.Helper()
