@@ -557,8 +557,10 @@ func TestDeniedConsumerGroupIsRetriedRarely(t *testing.T) {
 		source.configureGroup("billing", longSession)
 
 		var n requestCounter
+		began := time.Now()
 		c := w.startCopier(source, standby, asCopierUser, func(cfg *mirror.Config) {
 			cfg.Source = append(cfg.Source, n.dialer(w, "billing"))
+			cfg.Interval = 3 * interval // each checkpoint of the long pause costs CPU time
 		})
 		c.wantStored(standby)
 		c.wantStored(standby)
@@ -567,7 +569,7 @@ func TestDeniedConsumerGroupIsRetriedRarely(t *testing.T) {
 		}
 
 		source.createACLs("allow copier describeconfigs group *")
-		w.pause(10 * time.Minute)
+		w.pause(10*time.Minute - time.Since(began))
 		c.wantStored(standby)
 		standby.wantGroupConfigs("billing", longSession)
 	})

@@ -6,7 +6,6 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -28,19 +27,7 @@ type tieredKafka struct {
 func (w *world) startTieredKafka() *tieredKafka {
 	k := &tieredKafka{kafka: w.startKafka(), latencies: map[string]time.Duration{}, onFetch: func(*kmsg.FetchResponse) {}}
 	k.address = w.newAddress()
-
-	listener := w.net.Listen(k.address)
-	var serving sync.WaitGroup
-	serving.Go(func() {
-		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
-			serving.Go(func() { k.serve(conn) })
-		}
-	})
-	w.t.Cleanup(func() {
-		listener.Close()
-		w.net.Isolate(k.address)
-		serving.Wait()
-	})
+	w.listen(k.address, k.serve)
 	return k
 }
 

@@ -52,20 +52,24 @@ type kafkaGroup struct {
 func (w *world) startKafka() *kafka {
 	k := &kafka{world: w, address: w.newAddress(), metadataVersion: 11, topics: map[string]*kafkaTopic{}, groups: map[string]*kafkaGroup{}}
 	k.clusterID = "kafka at " + k.address
+	w.listen(k.address, k.serve)
+	return k
+}
 
-	listener := w.net.Listen(k.address)
+// listen serves each connection to an address until the test ends.
+func (w *world) listen(address string, serve func(net.Conn)) {
+	listener := w.net.Listen(address)
 	var serving sync.WaitGroup
 	serving.Go(func() {
 		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
-			serving.Go(func() { k.serve(conn) })
+			serving.Go(func() { serve(conn) })
 		}
 	})
 	w.t.Cleanup(func() {
 		listener.Close()
-		w.net.Isolate(k.address)
+		w.net.Isolate(address)
 		serving.Wait()
 	})
-	return k
 }
 
 func (k *kafka) seeds() kgo.Opt { return kgo.SeedBrokers(k.address) }
