@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/oncemqtest"
 	"github.com/oncemq/oncemq/producer"
 )
@@ -37,12 +38,9 @@ func BenchmarkSendAsync(b *testing.B) {
 			b.StopTimer()
 		}
 		b.Run(load.name+"/franz-go", func(b *testing.B) {
-			client, err := kgo.NewClient(kgo.SeedBrokers(oncemqtest.Start(b).Addrs()...), kgo.AllowAutoTopicCreation(),
+			client := kafkatest.NewFranz(b, kgo.SeedBrokers(oncemqtest.Start(b).Addrs()...), kgo.AllowAutoTopicCreation(),
 				kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(5*time.Millisecond),
 				kgo.MaxBufferedRecords(50_000), kgo.MaxBufferedBytes(32<<20))
-			if err != nil {
-				b.Fatal(err)
-			}
 			defer client.Close()
 			done := func(_ *kgo.Record, err error) {
 				if err != nil {

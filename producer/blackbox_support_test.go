@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/producer"
 )
 
@@ -60,13 +61,8 @@ func newProducer(t *testing.T, bootstrap string, assignments ...string) *produce
 
 func newKafkaClient(t *testing.T, bootstrap string, options ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	client, err := kgo.NewClient(append(options,
+	return kafkatest.NewFranz(t, append(options,
 		kgo.SeedBrokers(strings.Split(bootstrap, ",")...), kgo.MetadataMinAge(10*time.Millisecond))...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(client.Close)
-	return client
 }
 
 // testTopic is a topic on any Kafka-compatible cluster. It inspects the topic without the producer.

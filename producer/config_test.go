@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // noBroker is the bootstrap address of producers that send nothing, and so never connect.
@@ -147,10 +147,7 @@ func TestPropertyLimitsAreWithinClientLimits(t *testing.T) {
 }
 
 func TestPackageCommentListsTheDefaults(t *testing.T) {
-	doc, err := os.ReadFile("doc.go")
-	if err != nil {
-		t.Fatal(err)
-	}
+	doc := ostest.Read(t, "doc.go")
 	for _, p := range producerconfig.Properties {
 		if line := "//\t" + p.Name + "=" + p.Default + "\n"; p.Default != "" && !strings.Contains(string(doc), line) {
 			t.Errorf("doc.go lacks %q", line)

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/oncemqtest"
 )
 
@@ -35,10 +36,7 @@ func rejectingTopic(t *testing.T, keys ...string) *oncemqtest.Cluster {
 // valuesUpTo returns the values of topic t after those of rejectingTopic, up to last.
 func valuesUpTo(t *testing.T, cluster *oncemqtest.Cluster, last string) (values []string) {
 	t.Helper()
-	consumer, err := kgo.NewClient(kgo.SeedBrokers(cluster.Addrs()...), kgo.ConsumeTopics("t"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	consumer := kafkatest.NewFranz(t, kgo.SeedBrokers(cluster.Addrs()...), kgo.ConsumeTopics("t"))
 	defer consumer.Close()
 
 	for !slices.Contains(values, last) {

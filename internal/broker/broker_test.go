@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -18,6 +17,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 func testConfig(t *testing.T) broker.Config {
@@ -51,11 +52,8 @@ func roundTrip(t *testing.T, b *broker.Broker, value string) []string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	client, err := kgo.NewClient(kgo.SeedBrokers(b.Addr()), kgo.AllowAutoTopicCreation(),
+	client := kafkatest.NewFranz(t, kgo.SeedBrokers(b.Addr()), kgo.AllowAutoTopicCreation(),
 		kgo.ConsumeTopics("t"), kgo.MetadataMinAge(50*time.Millisecond))
-	if err != nil {
-		t.Fatal(err)
-	}
 	defer client.Close()
 	if err := client.ProduceSync(ctx, &kgo.Record{Topic: "t", Value: []byte(value)}).FirstErr(); err != nil {
 		t.Fatal(err)
@@ -131,11 +129,7 @@ func TestCloseReleasesDirectoryAndKeepsRecords(t *testing.T) {
 }
 
 func TestFailedStartLeavesDirectoryUntouched(t *testing.T) {
-	held, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer held.Close()
+	held := ostest.Listen(t)
 	taken := held.Addr().String()
 	for want, change := range map[string]func(*broker.Config){
 		"are required":           func(c *broker.Config) { c.OnFatal = nil },

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
 
@@ -100,7 +101,7 @@ func TestConsoleOptions(t *testing.T) {
 		{broker.ConsoleConfig{AllowAnonymous: true, Hosts: []string{"proxy.example"}}, "url=http://127.0.0.1:",
 			map[string]int{"localhost": 200, "node.example": 200, "proxy.example": 200, "other.example": 403}},
 	} {
-		var log logLines
+		var log logtest.Buffer
 		cfg := consoleConfig(t)
 		cfg.Console, cfg.HTTP, cfg.PeerAdvertise, cfg.Logger = c.console, "0.0.0.0:0", "node.example:1", slog.New(slog.NewTextHandler(&log, nil))
 		cfg.Bind = func(address netip.AddrPort) (net.Listener, error) {

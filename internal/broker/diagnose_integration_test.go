@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 // twoFounders returns the configurations of a two-node cluster.
@@ -47,7 +48,7 @@ func startInBackground(t *testing.T, cfg broker.Config) (stop func()) {
 func TestWaitingNodeNamesMissingPeers(t *testing.T) {
 	t.Parallel()
 	configs := twoFounders(t)
-	var log logLines
+	var log logtest.Buffer
 	configs[0].Logger = slog.New(slog.NewTextHandler(&log, nil))
 	readyz := func() string { return httpText(configs[0].HTTP, "/readyz") }
 	const notReady = "503 Service Unavailable\nnot ready\n"
@@ -76,7 +77,7 @@ func TestSharedAdvertisedAddressIsLogged(t *testing.T) {
 	t.Parallel()
 	configs := twoFounders(t)
 	configs[1].Advertise = configs[0].Listen
-	var log logLines
+	var log logtest.Buffer
 	for _, cfg := range configs {
 		cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		startInBackground(t, cfg)

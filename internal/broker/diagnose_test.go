@@ -3,15 +3,15 @@ package broker_test
 import (
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 func freeAddr(t *testing.T) string {
@@ -21,24 +21,6 @@ func freeAddr(t *testing.T) string {
 		t.Fatal(err)
 	}
 	return address
-}
-
-// logLines is a log whose lines can be awaited.
-type logLines struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *logLines) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *logLines) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
 }
 
 // awaitText waits until get returns text that contains want.
@@ -57,7 +39,7 @@ func awaitText(t *testing.T, get func() string, want string) {
 // startAdvertising starts a broker, waits for the check of its address and returns the log.
 func startAdvertising(t *testing.T, cfg broker.Config) string {
 	t.Helper()
-	var log logLines
+	var log logtest.Buffer
 	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	start(t, cfg).AwaitAdvertiseCheck()
 	return log.String()
@@ -66,11 +48,7 @@ func startAdvertising(t *testing.T, cfg broker.Config) string {
 func TestWrongAdvertisedAddressIsLogged(t *testing.T) {
 	t.Parallel()
 	other := start(t, testConfig(t))
-	foreign, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer foreign.Close()
+	foreign := ostest.Listen(t)
 	go func() {
 		if conn, err := foreign.Accept(); err == nil {
 			defer conn.Close()

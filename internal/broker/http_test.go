@@ -19,13 +19,14 @@ import (
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/security/scram"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
 
 func TestHTTPPortWithTLSLoginAndAuditLog(t *testing.T) {
 	t.Parallel()
 	cfg, ca, dir := testConfig(t), testcert.NewCA(), t.TempDir()
-	var log logLines
+	var log logtest.Buffer
 	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	cfg.HTTPTLS.Cert, cfg.HTTPTLS.Key = ca.Server("127.0.0.1").Write(dir, "http")
 	cfg.HTTPAuth, cfg.Pprof, cfg.AuditLog = true, true, filepath.Join(dir, "audit.log")

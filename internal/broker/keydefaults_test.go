@@ -13,18 +13,15 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 // startWithHeaderKeys returns a client of a broker whose topic payments has two partitions, and
 // dedup.by=header as its only config.
 func startWithHeaderKeys(t *testing.T) *kgo.Client {
 	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(brokertest.Start(t, 1).Addr(1)),
+	client := kafkatest.NewFranz(t, kgo.SeedBrokers(brokertest.Start(t, 1).Addr(1)),
 		kgo.DefaultProduceTopic("payments"), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(client.Close)
 
 	if _, err := kadm.NewClient(client).CreateTopic(t.Context(), 2, 1, map[string]*string{"dedup.by": new("header")}, "payments"); err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
@@ -21,11 +22,7 @@ func TestSecretOfKeysReachesNeitherClientsNorTheLog(t *testing.T) {
 	c := brokertest.Start(t, 1, func(_ int, cfg *broker.Config) {
 		cfg.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	})
-	client, err := kgo.NewClient(kgo.SeedBrokers(c.Addr(1)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
+	client := kafkatest.NewFranz(t, kgo.SeedBrokers(c.Addr(1)))
 
 	var responses []byte
 	send := func(request kmsg.Request) {

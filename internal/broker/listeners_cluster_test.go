@@ -14,16 +14,14 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 
 	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 // ask sends a request to one address of the cluster.
 func (c *pipeCluster) ask(address string, req kmsg.Request, login ...sasl.Mechanism) kmsg.Response {
 	c.t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.SASL(login...),
+	client := kafkatest.NewFranz(c.t, kgo.SeedBrokers(address), kgo.SASL(login...),
 		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) { return c.dial(ctx, address) }))
-	if err != nil {
-		c.t.Fatal(err)
-	}
 	defer client.Close()
 	resp, err := client.SeedBrokers()[0].Request(c.t.Context(), req)
 	if err != nil {

@@ -14,6 +14,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/security/certfile"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 	"github.com/oncemq/oncemq/internal/testutil/testissuer"
 )
@@ -40,11 +42,8 @@ func TestListenersServeOneLog(t *testing.T) {
 		name string
 		tls  *tls.Config
 	}{{"mutual", ca.ClientConfig(ca.Client(pkix.Name{CommonName: "app"}))}, {"default", ca.ClientConfig()}, {"plain", nil}} {
-		client, err := kgo.NewClient(kgo.SeedBrokers(b.ListenerAddr(l.name)), kgo.DialTLSConfig(l.tls), kgo.ConsumeTopics("t"),
+		client := kafkatest.NewFranz(t, kgo.SeedBrokers(b.ListenerAddr(l.name)), kgo.DialTLSConfig(l.tls), kgo.ConsumeTopics("t"),
 			kgo.AllowAutoTopicCreation(), kgo.ProducerBatchCompression(kgo.NoCompression()))
-		if err != nil {
-			t.Fatal(err)
-		}
 		defer client.Close()
 		if err := client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte(value + l.name)}).FirstErr(); err != nil {
 			t.Fatal(err)
@@ -88,11 +87,7 @@ func TestAuthenticationSettingsAreDescribed(t *testing.T) {
 		{Name: "mutual", Listen: "127.0.0.1:0", TLS: mutual, PrincipalRules: "RULE:a/b/"},
 		{Name: "tokens", Listen: "127.0.0.1:0", SASL: []string{"OAUTHBEARER"}, OAuth: tokens},
 	}
-	client, err := kgo.NewClient(kgo.SeedBrokers(start(t, cfg).ListenerAddr("default")))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
+	client := kafkatest.NewFranz(t, kgo.SeedBrokers(start(t, cfg).ListenerAddr("default")))
 	described := brokerConfigs(t, client)
 	for name, want := range map[string]string{
 		"ssl.client.auth": "required", "ssl.principal.mapping.rules": "RULE:a/b/", "sasl.oauthbearer.allow.unverified.audience": "true",
@@ -114,7 +109,7 @@ func TestOpenListenersAreLogged(t *testing.T) {
 	ca := testcert.NewCA()
 	mutual := serverFiles(t, ca)
 	mutual.ClientCA = ca.Write(t.TempDir(), "ca")
-	var log logLines
+	var log logtest.Buffer
 	cfg := testConfig(t)
 	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	cfg.Bind = func(address netip.AddrPort) (net.Listener, error) {

@@ -8,6 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 func TestMemoryLimitSizesBudgetsThatAreNotSet(t *testing.T) {
@@ -48,12 +50,8 @@ func TestMemoryLimitSizesBudgetsThatAreNotSet(t *testing.T) {
 func TestBatchLargerThanEveryBudgetIsStoredAndFetched(t *testing.T) {
 	cfg := testConfig(t)
 	cfg.Memory.Limit, cfg.Settings = 8<<20, map[string]string{"message.max.bytes": "4000000"}
-	client, err := kgo.NewClient(kgo.SeedBrokers(start(t, cfg).Addr()), kgo.AllowAutoTopicCreation(), kgo.ConsumeTopics("t"),
+	client := kafkatest.NewFranz(t, kgo.SeedBrokers(start(t, cfg).Addr()), kgo.AllowAutoTopicCreation(), kgo.ConsumeTopics("t"),
 		kgo.ProducerBatchMaxBytes(4_000_000), kgo.ProducerBatchCompression(kgo.NoCompression()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
 	if err := client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: make([]byte, 3<<20)}).FirstErr(); err != nil {
 		t.Fatal(err)
 	}

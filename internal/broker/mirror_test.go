@@ -37,11 +37,7 @@ func newMirrorClient(t *testing.T, addr, clientID string, options ...kgo.Opt) *m
 	t.Helper()
 	options = append(options, adminclient.Options()...)
 	options = append(options, kgo.SeedBrokers(addr), kgo.ClientID(clientID), kgo.MetadataMinAge(10*time.Millisecond))
-	client, err := kgo.NewClient(options...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(client.Close)
+	client := kafkatest.NewFranz(t, options...)
 	return &mirrorClient{t: t, Client: client}
 }
 

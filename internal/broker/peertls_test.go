@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 // writeSecrets writes a cluster secret file with a secret for each hex digit.
@@ -50,13 +51,9 @@ func (c *pipeCluster) wantConnected() {
 // load produces numbered records until the returned function is called, which then checks that each
 // was acknowledged and is stored once, in order.
 func (c *pipeCluster) load() (check func()) {
-	client, err := kgo.NewClient(kgo.SeedBrokers(c.Addr(1), c.Addr(2)), kgo.AllowAutoTopicCreation(),
+	client := kafkatest.NewFranz(c.t, kgo.SeedBrokers(c.Addr(1), c.Addr(2)), kgo.AllowAutoTopicCreation(),
 		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) { return c.dial(ctx, address) }),
 		kgo.ConsumeTopics("t"), kgo.MetadataMinAge(50*time.Millisecond))
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	c.t.Cleanup(client.Close)
 	var stop atomic.Bool
 	var producing sync.WaitGroup
 	sent := 0

@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
@@ -17,14 +18,14 @@ import (
 type pipeCluster struct {
 	*brokertest.Cluster
 	t    *testing.T
-	logs []logLines // by node ID - 1
+	logs []logtest.Buffer // by node ID - 1
 	net  *memnet.Network
 }
 
 // startOnPipes must be called in a synctest bubble. Node n serves clients at 127.0.0.1:909n.
 func startOnPipes(t *testing.T, nodes int, options ...brokertest.Option) *pipeCluster {
 	t.Helper()
-	c := &pipeCluster{t: t, logs: make([]logLines, nodes), net: memnet.New()}
+	c := &pipeCluster{t: t, logs: make([]logtest.Buffer, nodes), net: memnet.New()}
 	defaults := []brokertest.Option{brokertest.OnNetwork(c.net), func(node int, cfg *broker.Config) {
 		cfg.Listen = fmt.Sprint("127.0.0.1:", 9090+node)
 		cfg.Logger = slog.New(slog.NewTextHandler(&c.logs[node-1], nil))

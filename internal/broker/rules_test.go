@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -17,8 +18,7 @@ func TestTopicsOfOldAndNewRulesGetAppendTimesAndKeys(t *testing.T) {
 	for name, value := range map[string]string{"message.timestamp.type": "LogAppendTime", "dedup.by": "content"} {
 		t.Run(name, func(t *testing.T) {
 			b := start(t, testConfig(t))
-			client, err := kgo.NewClient(kgo.SeedBrokers(b.Addr()), kgo.ConsumeTopics("old"))
-			nodetest.MustSucceed(t, err)
+			client := kafkatest.NewFranz(t, kgo.SeedBrokers(b.Addr()), kgo.ConsumeTopics("old"))
 			defer client.Close()
 			admin := kadm.NewClient(client)
 

@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
@@ -101,11 +102,7 @@ func TestFoundersEnableTransactionsBeforeTheyAreReady(t *testing.T) {
 	}
 
 	// The founder that disagrees serves transactions too.
-	client, err := kgo.NewClient(kgo.SeedBrokers(c.Addr(1)), kgo.TransactionalID("billing"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
+	client := kafkatest.NewFranz(t, kgo.SeedBrokers(c.Addr(1)), kgo.TransactionalID("billing"))
 	if _, _, err := client.ProducerID(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/security/certfile"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 	"github.com/oncemq/oncemq/internal/testutil/testissuer"
 )
@@ -31,7 +32,7 @@ func TestDoubtfulListenersAreLogged(t *testing.T) {
 		{broker.ListenerConfig{SASL: tokens, OAuth: issuer}, admin, warnings[3]},
 		{broker.ListenerConfig{SASL: tokens, OAuth: issuer, PrincipalPrefix: "sso/"}, admin, ""},
 	} {
-		var log logLines
+		var log logtest.Buffer
 		cfg := testConfig(t)
 		x.listener.Name = broker.DefaultListener
 		cfg.Logger, cfg.FirstAdmin, cfg.Listeners = slog.New(slog.NewTextHandler(&log, nil)), x.admin, []broker.ListenerConfig{x.listener}

@@ -22,6 +22,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
@@ -113,10 +114,7 @@ func TestHalfClosedConnectionGetsResponses(t *testing.T) {
 	p := node.At("t", 0)
 	p.Hold()
 	p.Arrived = make(chan *partition.Submission, 2)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := ostest.Listen(t)
 	h := servertest.StartOn(t, server.Config{}, node, l)
 	defer h.Stop()
 	nc, err := net.Dial("tcp", l.Addr().String())
@@ -171,10 +169,7 @@ func TestOverstatedLengthAllocatesLittle(t *testing.T) {
 func TestFramesOfEverySizeArriveIntact(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 1)
-	h := servertest.Start(t, server.Config{}, node)
-	defer h.Stop()
-	c := h.Client()
-	defer c.Close()
+	_, c := servertest.Connect(t, server.Config{}, node)
 	offset := 0
 	for _, size := range []int{0, 1, 4000, 4090, 5000, 65_536, 1 << 20, 1<<20 + 1<<14, 1<<20 + 1<<14 + 1, 3 << 20, 9 << 20} {
 		payload := bytes.Repeat([]byte{byte(size), byte(size >> 8), 'x'}, size/3+1)[:size]

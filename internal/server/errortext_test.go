@@ -102,10 +102,7 @@ func TestNoInternalErrorTextReachesAClient(t *testing.T) {
 
 func TestErrorMessagesAreBounded(t *testing.T) {
 	long := strings.Repeat("\x01", 32_000)
-	h := servertest.Start(t, server.Config{}, failingNode(raftgroup.ErrNotLeader))
-	defer h.Stop()
-	c := h.Client()
-	defer c.Close()
+	_, c := servertest.Connect(t, server.Config{}, failingNode(raftgroup.ErrNotLeader))
 	for _, x := range [][2]string{{long, "retention.ms"}, {long[:245], "retention.ms"}, {"t", long}} {
 		describe := &kmsg.DescribeConfigsRequest{Version: 4, Resources: []kmsg.DescribeConfigsRequestResource{
 			{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: x[0]}, {ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: x[0]},

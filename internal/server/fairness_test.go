@@ -104,10 +104,7 @@ func TestLargeRequestsDoNotHoldUpSmallOnes(t *testing.T) {
 // A client that does not read a large response is closed early only if others need that memory.
 func TestUnreadLargeResponseIsDroppedForAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := servertest.Start(t, server.Config{}, fakenode.New())
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		h, c := servertest.Connect(t, server.Config{}, fakenode.New())
 		h.Server.Budgets.ResponsesLarge.SetLimit(16 << 20) // for one response, but not for two
 		large := findCoordinators(900, 10_000)
 		defer flood(h, 1, kafkatest.Frame(large, 1))()

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
@@ -20,10 +21,7 @@ import (
 // behind the poll, which exceed the read-ahead, are served.
 func TestHalfCloseEndsLongPollAndKeepsLaterRequests(t *testing.T) {
 	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := ostest.Listen(t)
 	h := servertest.StartOn(t, server.Config{}, fakenode.TwoPartitions(), l)
 	defer h.Stop()
 	nc, err := net.Dial("tcp", l.Addr().String())

@@ -29,10 +29,7 @@ func TestProduceEveryVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.New()
 		node.AddTopic("t", 2)
-		h := servertest.Start(t, server.Config{}, node)
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		h, c := servertest.Connect(t, server.Config{}, node)
 		offset := int64(0)
 		for v := int16(0); v <= 13; v++ {
 			resp := kafkatest.Ask[*kmsg.ProduceResponse](c, kafkatest.Produce(v, -1, map[string][][]byte{"t": {kafkatest.Plain(2, "a"), kafkatest.Plain(3, "b"), kafkatest.Plain(1, "c")}}))
@@ -70,10 +67,7 @@ func TestProduceWithoutProducerID(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			node := fakenode.New()
 			node.AddTopic("t", 1)
-			h := servertest.Start(t, server.Config{}, node)
-			defer h.Stop()
-			c := h.Client()
-			defer c.Close()
+			h, c := servertest.Connect(t, server.Config{}, node)
 
 			req := kafkatest.ProduceOne(9, -1, kafkatest.Batch(-1, k.epoch, k.sequence, 2, "a"))
 			kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](c, req), "0:0@0,0")
@@ -92,10 +86,7 @@ func TestProduceWithoutProducerID(t *testing.T) {
 
 func TestProduceUnknownTopics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := servertest.Start(t, server.Config{}, fakenode.New())
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		_, c := servertest.Connect(t, server.Config{}, fakenode.New())
 		kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](c, kafkatest.ProduceOne(12, -1, kafkatest.Plain(1, ""))), "0:3@-1,-1")
 		resp := kafkatest.Ask[*kmsg.ProduceResponse](c, kafkatest.ProduceOne(13, -1, kafkatest.Plain(1, "")))
 		kafkatest.WantProduced(t, resp, "0:100@-1,-1")
@@ -112,10 +103,7 @@ func TestResponsesKeepRequestOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.New()
 		node.AddTopic("t", 5)
-		h := servertest.Start(t, server.Config{}, node)
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		_, c := servertest.Connect(t, server.Config{}, node)
 		for i := range int32(5) {
 			node.At("t", i).Hold()
 			req := kafkatest.ProduceOne(9, -1, kafkatest.Plain(i+1, strings.Repeat("x", 5000*int(i))))
@@ -138,10 +126,7 @@ func TestFivePipelinedProducesLandInOrder(t *testing.T) {
 		node.AddTopic("t", 1)
 		p := node.At("t", 0)
 		p.Hold()
-		h := servertest.Start(t, server.Config{}, node)
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		_, c := servertest.Connect(t, server.Config{}, node)
 		for i := range 5 {
 			c.Send(kafkatest.ProduceOne(9, -1, kafkatest.Batch(9, 0, batch.Sequence(10*i), 10, fmt.Sprint(i))))
 		}
@@ -165,10 +150,7 @@ func TestOtherRequestsWaitForEarlierProduces(t *testing.T) {
 		node.AddTopic("t", 1)
 		p := node.At("t", 0)
 		p.Hold()
-		h := servertest.Start(t, server.Config{}, node)
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		_, c := servertest.Connect(t, server.Config{}, node)
 		list := kmsg.NewPtrListOffsetsRequest()
 		list.Version = 1
 		topic, partition := kmsg.NewListOffsetsRequestTopic(), kmsg.NewListOffsetsRequestTopicPartition()
@@ -194,10 +176,7 @@ func TestLateAckAfterProduceTimeoutIsHarmless(t *testing.T) {
 		node.AddTopic("t", 2)
 		slow := node.At("t", 1)
 		slow.Hold()
-		h := servertest.Start(t, server.Config{}, node)
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		h, c := servertest.Connect(t, server.Config{}, node)
 		began := time.Now()
 		req := kafkatest.Produce(9, -1, map[string][][]byte{"t": {kafkatest.Plain(1, ""), kafkatest.Plain(1, "late")}})
 		req.TimeoutMillis = 1500
@@ -296,10 +275,7 @@ func TestInvalidProduceRequestsAreRejected(t *testing.T) {
 		node := fakenode.New()
 		node.AddTopic("t", 2)
 		node.At("t", 0).SetStatus(func(s *partition.Status) { s.LogStart, s.HighWatermark, s.NextOffset = 5, 5, 5 })
-		h := servertest.Start(t, server.Config{}, node)
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		h, c := servertest.Connect(t, server.Config{}, node)
 		transactional := kafkatest.Plain(1, "")
 		transactional[22] |= 1 << 4
 		kafkatest.Seal(transactional)
@@ -366,10 +342,7 @@ func TestPartitionResultsMapToCodes(t *testing.T) {
 		node := fakenode.New()
 		node.AddTopic("t", 1)
 		p := node.At("t", 0)
-		h := servertest.Start(t, server.Config{}, node)
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		h, c := servertest.Connect(t, server.Config{}, node)
 		for name, x := range map[string]struct {
 			ack  partition.Ack
 			want string
@@ -475,10 +448,7 @@ func TestInFlightProducesAreLimited(t *testing.T) {
 			node.AddTopic("t", 1)
 			p := node.At("t", 0)
 			p.Hold()
-			h := servertest.Start(t, x.config, node)
-			defer h.Stop()
-			c := h.Client()
-			defer c.Close()
+			_, c := servertest.Connect(t, x.config, node)
 			const total = 100
 			for range total {
 				c.Send(kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, strings.Repeat("x", x.payload))))
@@ -522,10 +492,7 @@ func TestFrameIsFreedAfterLastBatchIsReleased(t *testing.T) {
 		p, q := node.At("t", 0), node.At("t", 1)
 		p.Hold()
 		q.Hold()
-		h := servertest.Start(t, server.Config{}, node)
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		_, c := servertest.Connect(t, server.Config{}, node)
 		req := kafkatest.Produce(9, -1, map[string][][]byte{"t": {kafkatest.Plain(1, ""), kafkatest.Plain(1, ""), kafkatest.Plain(1, "unknown partition")}})
 		req.TimeoutMillis = 100
 		c.Send(req)

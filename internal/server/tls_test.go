@@ -23,6 +23,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
@@ -52,10 +53,7 @@ func tlsClient(conn net.Conn, config *tls.Config) *tls.Conn {
 // serveTCP starts a server on a loopback port, and returns a function that connects to it.
 func serveTCP(t *testing.T, config server.Config, node *fakenode.Node, l *request.Listener) (*servertest.Harness, func() net.Conn) {
 	t.Helper()
-	socket, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	socket := ostest.Listen(t)
 	h := servertest.StartOn(t, config, node, server.Endpoint{Listener: socket, Config: l})
 	t.Cleanup(h.Stop)
 	return h, func() net.Conn {

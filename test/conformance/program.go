@@ -8,9 +8,10 @@ import (
 	"io"
 	"os/exec"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 // maxLineBytes limits a line of a program's output.
@@ -19,30 +20,12 @@ const maxLineBytes = 1 << 20
 // errUnsupported means that the client lacks a feature.
 var errUnsupported = errors.New("unsupported")
 
-// logBuffer collects a program's stderr, and can be read while the program runs.
-type logBuffer struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (b *logBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.Write(p)
-}
-
-func (b *logBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
-}
-
 // program is a running client program.
 type program struct {
 	cmd    *exec.Cmd
 	in     io.WriteCloser
 	out    *bufio.Scanner
-	stderr logBuffer
+	stderr logtest.Buffer
 	cancel context.CancelFunc
 }
 

@@ -5,7 +5,6 @@ package containers_test
 import (
 	"context"
 	"fmt"
-	"os"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 	"github.com/oncemq/oncemq/internal/testutil/waittest"
 )
 
@@ -61,15 +61,6 @@ func docker(t *testing.T, args ...string) string {
 // await polls a check until it returns nil.
 var await = waittest.Poller{Interval: 250 * time.Millisecond, Timeout: 2 * time.Minute}.Await
 
-func readText(t *testing.T, path string) string {
-	t.Helper()
-	content, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(content)
-}
-
 var (
 	buildOnce sync.Once
 	built     bool
@@ -84,12 +75,12 @@ func needImage(t *testing.T) {
 		}
 		await(t, "start of the daemon", func() error {
 			if _, err := try("", dockerClient, "version"); err != nil {
-				return fmt.Errorf("%w\n%s", err, readText(t, workDir+"/dockerd.log"))
+				return fmt.Errorf("%w\n%s", err, ostest.ReadText(t, workDir+"/dockerd.log"))
 			}
 			return nil
 		})
-		base := regexp.MustCompile(`ARG GO_IMAGE=(.*)`).FindStringSubmatch(readText(t, repository+"/packaging/Containerfile"))[1]
-		run(t, readText(t, "testdata/base-image.sh"), "bash", "-s", hostBinary, workDir+"/base")
+		base := regexp.MustCompile(`ARG GO_IMAGE=(.*)`).FindStringSubmatch(ostest.ReadText(t, repository+"/packaging/Containerfile"))[1]
+		run(t, ostest.ReadText(t, "testdata/base-image.sh"), "bash", "-s", hostBinary, workDir+"/base")
 		docker(t, "import", workDir+"/base.tar", base)
 		docker(t, "build", "-t", image, "-f", "packaging/Containerfile", ".")
 		built = true

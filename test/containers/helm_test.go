@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 const chart = "packaging/helm/oncemq"
@@ -22,7 +24,7 @@ func startControlPlane(t *testing.T) string {
 	dir := t.TempDir()
 	t.Setenv("HOME", dir)
 	t.Setenv("KUBECONFIG", dir+"/kubeconfig")
-	cmd := exec.Command("bash", "-c", readText(t, "testdata/control-plane.sh"))
+	cmd := exec.Command("bash", "-c", ostest.ReadText(t, "testdata/control-plane.sh"))
 	cmd.Dir, cmd.SysProcAttr = dir, &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -78,10 +80,10 @@ func TestChartGrowsAndShrinksOnOneKubernetesNode(t *testing.T) {
 	}
 
 	// The exit of a decommissioned node is reported only after Helm has seen its pod ready.
-	before := len(readText(t, dir+"/audit"))
+	before := len(ostest.ReadText(t, dir+"/audit"))
 	done := make(chan error, 1)
 	go func() { done <- upgrade(grown + "replicas=3") }()
-	await(t, "Helm's lookup", func() error { return contains(readText(t, dir+"/audit")[before:], "/pods/oncemq-3") })
+	await(t, "Helm's lookup", func() error { return contains(ostest.ReadText(t, dir+"/audit")[before:], "/pods/oncemq-3") })
 	if err := setReady("oncemq-3", "False"); err != nil {
 		t.Error(err)
 	}

@@ -6,12 +6,14 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // manualCommands returns the first block of shell commands that contains text, in a page of docs/.
 func manualCommands(t *testing.T, page, text string) string {
 	t.Helper()
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(readText(t, repository+"/docs/"+page), -1) {
+	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(ostest.ReadText(t, repository+"/docs/"+page), -1) {
 		if strings.Contains(block[1], text) {
 			return strings.ReplaceAll(block[1], "docker ", dockerClient+" ")
 		}
@@ -32,7 +34,7 @@ func TestManualStartsAContainer(t *testing.T) {
 
 func TestComposeIsHealthyOnlyWithAMajority(t *testing.T) {
 	needImage(t)
-	readText(t, repository+"/packaging/compose.yaml") // so that a change invalidates the test cache
+	ostest.ReadText(t, repository+"/packaging/compose.yaml") // so that a change invalidates the test cache
 	compose := func(args ...string) string {
 		return docker(t, append([]string{"compose", "-f", "packaging/compose.yaml"}, args...)...)
 	}

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 // startLimited starts a cluster whose nodes each have a memory limit and no swap. The test fails if
@@ -96,11 +98,8 @@ func TestLargestCompressedBatchesStayWithinMemoryLimit(t *testing.T) {
 
 func produceLargest(t *testing.T, codec kgo.CompressionCodec) {
 	t.Helper()
-	client, err := kgo.NewClient(kgo.ProducerBatchCompression(codec), kgo.ProducerBatchMaxBytes(200<<20),
+	client := kafkatest.NewFranz(t, kgo.ProducerBatchCompression(codec), kgo.ProducerBatchMaxBytes(200<<20),
 		kgo.BrokerMaxWriteBytes(256<<20), kgo.AllowIdempotentProduceCancellation(), kgo.RecordDeliveryTimeout(time.Minute))
-	if err != nil {
-		t.Fatal(err)
-	}
 	defer client.Close()
 	if err := client.ProduceSync(t.Context(), &kgo.Record{Topic: "load", Key: []byte("k"), Value: make([]byte, 127<<20)}).FirstErr(); err != nil {
 		t.Fatal(err)
@@ -109,10 +108,7 @@ func produceLargest(t *testing.T, codec kgo.CompressionCodec) {
 
 func firstBatchOffset(t *testing.T) int64 {
 	t.Helper()
-	client, err := kgo.NewClient(kgo.ConsumeTopics("load"), kgo.FetchMaxPartitionBytes(1))
-	if err != nil {
-		t.Fatal(err)
-	}
+	client := kafkatest.NewFranz(t, kgo.ConsumeTopics("load"), kgo.FetchMaxPartitionBytes(1))
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -7,6 +7,8 @@ import (
 	"net"
 	"strconv"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // systemdRoot imports an image with the unit, into which the machine's /usr is mounted. Its targets
@@ -24,7 +26,7 @@ tar -c --exclude local . | ` + dockerClient + ` import - systemd`
 func TestServiceStartsOnceItsPortIsFree(t *testing.T) {
 	needImage(t)
 	root := t.TempDir()
-	run(t, readText(t, repository+"/packaging/oncemq.service"), "bash", "-ec", systemdRoot, "bash", root, hostBinary)
+	run(t, ostest.ReadText(t, repository+"/packaging/oncemq.service"), "bash", "-ec", systemdRoot, "bash", root, hostBinary)
 	busy, err := net.Listen("tcp", "127.0.0.1:9092")
 	if err != nil {
 		t.Fatal(err)

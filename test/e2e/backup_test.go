@@ -73,7 +73,7 @@ func TestBackupRestoresAndGrows(t *testing.T) {
 	summary := backUp()
 	stop()
 
-	first := brokerproc.Config{Binary: oncemq(t), Data: filepath.Join(t.TempDir(), "data"), Set: set, Peer: freePeer(t)}
+	first := brokerproc.Config{Binary: oncemq(t), Data: filepath.Join(t.TempDir(), "data"), Set: set, Peer: freeAddr(t)}
 	for _, args := range [][]string{{"restore", dir, "--data", first.Data}, {"check-data", first.Data}} {
 		out, err := exec.CommandContext(t.Context(), oncemq(t), args...).CombinedOutput()
 		if t.Logf("%s", out); err != nil {
@@ -101,7 +101,7 @@ func TestBackupRestoresAndGrows(t *testing.T) {
 
 	var joined *brokerproc.Broker
 	for range 2 {
-		joined = ownBroker(t, brokerproc.Config{Data: filepath.Join(t.TempDir(), "data"), Set: set, Peer: freePeer(t), Join: []string{first.Peer}})
+		joined = ownBroker(t, brokerproc.Config{Data: filepath.Join(t.TempDir(), "data"), Set: set, Peer: freeAddr(t), Join: []string{first.Peer}})
 	}
 	mustRun(t, restored, "", "cluster", "status", "--wait")
 	terminate(t, restored)

@@ -145,10 +145,7 @@ func TestKafkaFlagsAndClientProperties(t *testing.T) {
 
 func TestWrongAdvertisedAddressIsNamed(t *testing.T) {
 	t.Parallel()
-	wrong, err := brokerproc.FreeAddr()
-	if err != nil {
-		t.Fatal(err)
-	}
+	wrong := freeAddr(t)
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Advertise: wrong})
 	e := runCLI(t, b, nil, "topic", "create", "payments")
 	want := fmt.Sprintf("node 1 responds at %s, but tells clients to connect to %s: connection refused\nrestart the node with --advertise", b.Addr(), wrong)

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 // roundTripRecords is the number of records that each client produces and reads back.
@@ -20,12 +21,7 @@ const roundTripRecords = 100_000
 // broker closes a new connection before its first response.
 func newFranz(t *testing.T, b *brokerproc.Broker, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(b.Addr()), kgo.AlwaysRetryEOF())...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(client.Close)
-	return client
+	return kafkatest.NewFranz(t, append(opts, kgo.SeedBrokers(b.Addr()), kgo.AlwaysRetryEOF())...)
 }
 
 // franzProduce sends n records to partition 0, keyed by index, and checks that record i is

@@ -107,10 +107,7 @@ func TestPeerPortRejectsForeignNodes(t *testing.T) {
 	awaitOutput(t, c.Node(0), "rejected peer connection")
 	mustServe(t, c, topic)
 
-	addr, err := brokerproc.FreeAddr()
-	if err != nil {
-		t.Fatal(err)
-	}
+	addr := freeAddr(t)
 	other, err := brokerproc.Start(brokerproc.Config{
 		Binary: oncemq(t), Data: filepath.Join(t.TempDir(), "data"), Peer: addr, Founders: []string{addr, c.Config(0).Peer},
 	})

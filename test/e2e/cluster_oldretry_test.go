@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/brokershim"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -89,8 +90,7 @@ func TestClientsTakeDuplicateSequenceAsSuccess(t *testing.T) {
 	}))
 	for name, send := range map[string]func(topic string){
 		"franz-go": func(topic string) {
-			client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ProducerBatchCompression(kgo.NoCompression()))
-			noError(t, err)
+			client := kafkatest.NewFranz(t, kgo.SeedBrokers(address), kgo.ProducerBatchCompression(kgo.NoCompression()))
 			defer client.Close()
 			for i, want := range []int64{0, -1, 2} {
 				r, err := client.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Value: fmt.Append(nil, i)}).First()

@@ -340,10 +340,7 @@ func TestCompletion(t *testing.T) {
 	t.Parallel()
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 1)
-	unusedAddr, err := brokerproc.FreeAddr()
-	if err != nil {
-		t.Fatal(err)
-	}
+	unusedAddr := freeAddr(t)
 	for _, c := range []struct {
 		args string
 		want bool
@@ -542,10 +539,7 @@ func TestCommandErrors(t *testing.T) {
 	b := sharedBroker(t)
 	topic := createTopic(t, b, 3)
 	single := createTopic(t, b, 1)
-	unusedAddr, err := brokerproc.FreeAddr()
-	if err != nil {
-		t.Fatal(err)
-	}
+	unusedAddr := freeAddr(t)
 	missing := filepath.Join(t.TempDir(), "missing")
 	for _, c := range []struct {
 		args []string

@@ -8,13 +8,14 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 // sendAs sends a request through a node as a user. The node may deny the request or the login.
 func (c *console) sendAs(user string, node int, req kmsg.Request) {
 	c.t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(c.cluster.Node(node).Addr()), loginAs(user), kgo.RequestRetries(0))
-	noError(c.t, err)
+	client := kafkatest.NewFranz(c.t, kgo.SeedBrokers(c.cluster.Node(node).Addr()), loginAs(user), kgo.RequestRetries(0))
 	defer client.Close()
 	_, _ = client.SeedBrokers()[0].Request(c.ctx, req)
 }

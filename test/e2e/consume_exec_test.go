@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 // execQueue is the queue w on the topic t, with short locks and delays.
@@ -34,10 +35,7 @@ func newExecQueue(t *testing.T, topicFlags ...string) execQueue {
 
 func (q execQueue) send(records ...*kgo.Record) {
 	q.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(q.broker.Addr()), kgo.DefaultProduceTopic("t"))
-	if err != nil {
-		q.Fatal(err)
-	}
+	client := kafkatest.NewFranz(q, kgo.SeedBrokers(q.broker.Addr()), kgo.DefaultProduceTopic("t"))
 	defer client.Close()
 	if err := client.ProduceSync(q.Context(), records...).FirstErr(); err != nil {
 		q.Fatal(err)

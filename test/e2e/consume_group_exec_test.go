@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 func groupExecArgs(command string, flags ...string) []string {
@@ -131,10 +133,7 @@ func TestGroupExecHandsPartitionsOverBetweenRecords(t *testing.T) {
 		member.mustExit(0)
 	}
 
-	runs, err := os.ReadFile(dir + "/runs")
-	if err != nil {
-		t.Fatal(err)
-	}
+	runs := ostest.Read(t, dir+"/runs")
 	var next [2]int
 	for line := range strings.Lines(string(runs)) {
 		var member string

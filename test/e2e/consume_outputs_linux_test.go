@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // streams has a function for each kind of output whose reader the command can see.
@@ -32,11 +33,7 @@ var streams = map[string]func(*testing.T) (reader io.ReadCloser, writer *os.File
 		return os.NewFile(uintptr(fds[0]), "reader"), os.NewFile(uintptr(fds[1]), "writer")
 	},
 	"TCP": func(t *testing.T) (io.ReadCloser, *os.File) {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { l.Close() })
+		l := ostest.Listen(t)
 		conn, err := net.Dial("tcp", l.Addr().String())
 		if err != nil {
 			t.Fatal(err)

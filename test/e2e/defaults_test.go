@@ -196,10 +196,10 @@ func (d *defaultsTrial) joiningNodes() string {
 	terminate(d.T, d.broker)
 
 	first := d.broker.Config()
-	first.Peer = freePeer(d.T)
+	first.Peer = freeAddr(d.T)
 	d.conn = dial(d.T, ownBroker(d.T, first))
 	for range 2 {
-		ownBroker(d.T, brokerproc.Config{Binary: d.binary, Data: d.TempDir(), Peer: freePeer(d.T), Join: []string{first.Peer}})
+		ownBroker(d.T, brokerproc.Config{Binary: d.binary, Data: d.TempDir(), Peer: freeAddr(d.T), Join: []string{first.Peer}})
 	}
 
 	// A topic that does not grow gives no sign of that, so it takes the whole timeout.

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -41,10 +42,7 @@ func checkDescribeAPIs(t *testing.T, c *brokerproc.Cluster) {
 		{"killed leader", checkDescribeAfterKill},
 	} {
 		t.Run(part.name, func(t *testing.T) {
-			client, err := kgo.NewClient(kgo.SeedBrokers(c.Addrs()...))
-			if err != nil {
-				t.Fatal(err)
-			}
+			client := kafkatest.NewFranz(t, kgo.SeedBrokers(c.Addrs()...))
 			defer client.Close()
 			part.test(t, c, kadm.NewClient(client))
 		})

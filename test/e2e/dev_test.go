@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -76,10 +76,7 @@ func TestDevAppliesFaultsFromStdin(t *testing.T) {
 
 func TestDevSurvivesInvalidCommandsAndEndOfStdin(t *testing.T) {
 	t.Parallel()
-	address, err := brokerproc.FreeAddr()
-	if err != nil {
-		t.Fatal(err)
-	}
+	address := freeAddr(t)
 	_, port, _ := net.SplitHostPort(address)
 	d := startDev(t, "--port", port, "--set", "num.partitions=2")
 	for line, want := range map[string]string{
@@ -142,11 +139,7 @@ func TestDevRemovesItsDataIfStdoutIsClosed(t *testing.T) {
 
 func TestDevRejectsInvalidFlags(t *testing.T) {
 	t.Parallel()
-	held, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer held.Close()
+	held := ostest.Listen(t)
 	_, port, _ := net.SplitHostPort(held.Addr().String())
 	for _, c := range []struct {
 		args string

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 // The group commands work on a group of the consumer protocol.
@@ -18,11 +19,7 @@ func TestGroupCommandsWithTheConsumerProtocol(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	topic := createTopic(t, b, 1)
 	mustRun(t, b, "0\n1\n", "produce", topic)
-	member, err := kgo.NewClient(kgo.SeedBrokers(b.Addr()), kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic), kgo.ServerSideBalancer())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer member.Close()
+	member := kafkatest.NewFranz(t, kgo.SeedBrokers(b.Addr()), kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic), kgo.ServerSideBalancer())
 	if err := member.CommitRecords(t.Context(), member.PollRecords(t.Context(), 1).Records()...); err != nil {
 		t.Fatal(err)
 	}

@@ -20,6 +20,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/docgen"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // unprintedFields holds the prefixes of the fields that appear only in situations which
@@ -78,7 +80,7 @@ func printMirrorCommands(t *testing.T, b *brokerproc.Broker, printed map[string]
 
 // outboxStatusWithAllFields returns the status of a topic that has every kind of problem.
 func outboxStatusWithAllFields(t *testing.T) string {
-	s := newShop(t, freePeer(t))
+	s := newShop(t, freeAddr(t))
 	s.exec(`INSERT INTO oncemq_outbox (topic, idempotency_key, outcome, detail) VALUES ('t', 'a', 'rejected', 'too large');
 		INSERT INTO oncemq_outbox_topics (topic, cluster_id, topic_id, lease_owner, lease_until, fault, missing_since)
 		VALUES ('t', 'c', 'i', 'r', 'infinity', 'down', now())`)
@@ -117,11 +119,7 @@ func TestJSONOutputMatchesReference(t *testing.T) {
 	}
 	runCLI(t, b, nil, "transaction", "enable")
 	run("topic create c")
-	producer, err := kgo.NewClient(kgo.SeedBrokers(b.Addr()), kgo.TransactionalID("open"), kgo.DefaultProduceTopic("c"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer producer.Close()
+	producer := kafkatest.NewFranz(t, kgo.SeedBrokers(b.Addr()), kgo.TransactionalID("open"), kgo.DefaultProduceTopic("c"))
 	if err := errors.Join(producer.BeginTransaction(), producer.ProduceSync(t.Context(), kgo.StringRecord("open")).FirstErr()); err != nil {
 		t.Fatal(err)
 	}
@@ -226,8 +224,7 @@ func loseLastRecord(t *testing.T, data string) string {
 
 	// Topic b is the newest one that has this record.
 	for _, log := range slices.Backward(logs) {
-		content, err := os.ReadFile(log)
-		noError(t, err)
+		content := ostest.Read(t, log)
 		if bytes.Contains(content, []byte("a record")) {
 			noError(t, os.WriteFile(log, bytes.ReplaceAll(content, []byte("a record"), []byte("corrupt!")), 0o600))
 			break

@@ -169,10 +169,7 @@ func newLedger(t *testing.T) *ledger {
 	if err != nil {
 		t.Fatal(err)
 	}
-	providerAddr, err := brokerproc.FreeAddr()
-	if err != nil {
-		t.Fatal(err)
-	}
+	providerAddr := freeAddr(t)
 
 	venv := t.TempDir()
 	postgres := pgtest.New(t, pgtest.Options{})

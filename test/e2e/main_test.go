@@ -320,3 +320,11 @@ func noError(t testing.TB, err error) {
 		t.Fatal(err)
 	}
 }
+
+// freeAddr returns a loopback address on which nothing listens.
+func freeAddr(t testing.TB) string {
+	t.Helper()
+	address, err := brokerproc.FreeAddr()
+	noError(t, err)
+	return address
+}

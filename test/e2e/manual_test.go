@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // The commands of a new user's first pages work in reading order, and print what the pages show.
@@ -64,11 +66,7 @@ func (e shellExample) matches(got string) bool {
 
 func readPage(t *testing.T, path string) string {
 	t.Helper()
-	page, err := os.ReadFile(filepath.Join("../..", path))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(page)
+	return ostest.ReadText(t, "../..", path)
 }
 
 // shellExamples returns the sh blocks of a text. It fails on a fenced block that it does not

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 	"github.com/oncemq/oncemq/internal/testutil/pgtest"
 )
 
@@ -34,8 +34,7 @@ func TestManualTutorial(t *testing.T) {
 	banner, err := cluster.run(examples[0].script)
 	noError(t, err)
 	brokers := regexp.MustCompile(`bootstrap\.servers=(\S+)`).FindStringSubmatch(banner)[1]
-	provider, err := brokerproc.FreeAddr()
-	noError(t, err)
+	provider := freeAddr(t)
 
 	terminal := openTutorialTerminal(t, brokers)
 	addresses := strings.NewReplacer("127.0.0.1:9092,127.0.0.1:9093,127.0.0.1:9094", brokers, "127.0.0.1:8080", provider)
@@ -136,7 +135,6 @@ func (s tutorialTerminal) run(script string) (output string, succeeded bool) {
 	result, err := s.results.ReadString('\n')
 	noError(s.t, err)
 
-	out, err := os.ReadFile(path + ".out")
-	noError(s.t, err)
+	out := ostest.Read(s.t, path+".out")
 	return string(out), result == "ok\n"
 }

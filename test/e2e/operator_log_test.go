@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -25,10 +26,7 @@ func TestSurvivorsLogWhatHappened(t *testing.T) {
 	}})
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
-	client, err := kgo.NewClient(kgo.SeedBrokers(c.Addrs()...), kgo.ClientID("billing-1"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	client := kafkatest.NewFranz(t, kgo.SeedBrokers(c.Addrs()...), kgo.ClientID("billing-1"))
 	defer client.Close()
 	if _, err := kadm.NewClient(client).CreateTopic(ctx, 3, 3, nil, "payments"); err != nil {
 		t.Fatal(err)
@@ -83,11 +81,8 @@ func consumeOneInGroup(ctx context.Context, t *testing.T, c *brokerproc.Cluster,
 	if err := producer.ProduceSync(ctx, &kgo.Record{Topic: "payments", Value: []byte("1")}).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	consumer, err := kgo.NewClient(kgo.SeedBrokers(c.Addrs()...), kgo.ClientID("billing-1"),
+	consumer := kafkatest.NewFranz(t, kgo.SeedBrokers(c.Addrs()...), kgo.ClientID("billing-1"),
 		kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("payments"))
-	if err != nil {
-		t.Fatal(err)
-	}
 	defer consumer.Close()
 	if err := consumer.PollFetches(ctx).Err(); err != nil {
 		t.Fatal(err)

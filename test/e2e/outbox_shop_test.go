@@ -155,7 +155,7 @@ func (s *shop) startRelay(flags string) *relayProcess {
 	noError(s.t, err)
 	defer log.Close()
 
-	r := &relayProcess{t: s.t, logFile: log.Name(), metrics: freePeer(s.t)}
+	r := &relayProcess{t: s.t, logFile: log.Name(), metrics: freeAddr(s.t)}
 	r.cmd = exec.Command("sh", "-c", "exec oncemq outbox run --metrics-listen "+r.metrics+" "+flags)
 	r.cmd.Dir = s.dir
 	r.cmd.Env = s.environment()

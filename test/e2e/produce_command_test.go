@@ -228,10 +228,7 @@ func pauseBroker(t *testing.T, b *brokerproc.Broker) (resume func()) {
 // them on a second Ctrl-C.
 func TestProduceInterruptedWhileWaiting(t *testing.T) {
 	t.Parallel()
-	addr, err := brokerproc.FreeAddr()
-	if err != nil {
-		t.Fatal(err)
-	}
+	addr := freeAddr(t)
 	// An abort before the first request would find no record in doubt.
 	var onWire atomic.Bool
 	proxy, err := faultproxy.Start(faultproxy.Options{Broker: addr, OnRequest: func(_ uint64, frame []byte) {

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"fmt"
 	"io"
-	"os"
 	"regexp"
 	"strconv"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // endless is a reader that repeats one line forever and signals when enough bytes have been read.
@@ -106,10 +106,7 @@ var highWater = regexp.MustCompile(`(?m)^VmHWM:\s+(\d+) kB$`)
 // peakMemory returns the peak RSS of a child process in bytes, unless it has exited.
 func peakMemory(t *testing.T, pid int) (peak int64, running bool) {
 	t.Helper()
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		t.Fatal(err)
-	}
+	status := ostest.Read(t, fmt.Sprintf("/proc/%d/status", pid))
 	field := highWater.FindSubmatch(status)
 	if field == nil {
 		return 0, false

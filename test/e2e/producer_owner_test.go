@@ -27,13 +27,12 @@ import (
 // rejected and sent again under a new epoch. A producer that has logged in keeps its sequences.
 func TestForeignBatchCannotReplaceAUsersRecord(t *testing.T) {
 	t.Parallel()
-	address, err := brokerproc.FreeAddr()
-	noError(t, err)
+	address := freeAddr(t)
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Args: []string{
 		"--listener", "secure.listen=" + address, "--listener", "secure.sasl=SCRAM-SHA-256",
 	}})
 	other := dial(t, b)
-	_, err = rawclient.Roundtrip[kmsg.Response](other, kafkatest.SetPassword("app", "correct horse", scram.SHA256))
+	_, err := rawclient.Roundtrip[kmsg.Response](other, kafkatest.SetPassword("app", "correct horse", scram.SHA256))
 	noError(t, err)
 	for _, x := range []struct {
 		opts []kgo.Opt
@@ -44,8 +43,7 @@ func TestForeignBatchCannotReplaceAUsersRecord(t *testing.T) {
 		{[]kgo.Opt{kgo.SeedBrokers(address), kgo.SASL(franzscram.Auth{User: "app", Pass: "correct horse"}.AsSha256Mechanism())}, kerr.ClusterAuthorizationFailed.Code, []string{"first", "second"}},
 	} {
 		topic := newTopic(t, other, 1)
-		producer, err := kgo.NewClient(append(x.opts, kgo.DefaultProduceTopic(topic.Name), kgo.ProducerBatchCompression(kgo.NoCompression()))...)
-		noError(t, err)
+		producer := kafkatest.NewFranz(t, append(x.opts, kgo.DefaultProduceTopic(topic.Name), kgo.ProducerBatchCompression(kgo.NoCompression()))...)
 		defer producer.Close()
 		first, err := producer.ProduceSync(t.Context(), kgo.StringRecord("first")).First()
 		noError(t, err)
@@ -65,21 +63,20 @@ func TestForeignBatchCannotReplaceAUsersRecord(t *testing.T) {
 
 func TestProducerKeepsItsIDWhenItsUserHasASuccessor(t *testing.T) {
 	t.Parallel()
-	address, err := brokerproc.FreeAddr()
-	noError(t, err)
+	address := freeAddr(t)
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Args: []string{
 		"--listener", "secure.listen=" + address, "--listener", "secure.sasl=SCRAM-SHA-256",
 	}})
 	admin := dial(t, b)
 	for _, name := range []string{"old", "new"} {
-		_, err = rawclient.Roundtrip[kmsg.Response](admin, kafkatest.SetPassword(name, "correct horse", scram.SHA256))
+		_, err := rawclient.Roundtrip[kmsg.Response](admin, kafkatest.SetPassword(name, "correct horse", scram.SHA256))
 		noError(t, err)
 	}
 	var connections sync.Map
 	var user atomic.Value
 	user.Store("old")
 	topic := newTopic(t, admin, 1)
-	producer, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.DefaultProduceTopic(topic.Name),
+	producer := kafkatest.NewFranz(t, kgo.SeedBrokers(address), kgo.DefaultProduceTopic(topic.Name),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MetadataMinAge(100*time.Millisecond),
 		kgo.Dialer(func(ctx context.Context, network, host string) (net.Conn, error) {
 			c, err := new(net.Dialer).DialContext(ctx, network, host)
@@ -91,8 +88,6 @@ func TestProducerKeepsItsIDWhenItsUserHasASuccessor(t *testing.T) {
 		kgo.SASL(franzscram.Sha256(func(context.Context) (franzscram.Auth, error) {
 			return franzscram.Auth{User: user.Load().(string), Pass: "correct horse"}, nil
 		})))
-	noError(t, err)
-	defer producer.Close()
 	first, err := producer.ProduceSync(t.Context(), kgo.StringRecord("first")).First()
 	noError(t, err)
 

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 func TestQuotaCommands(t *testing.T) {
@@ -63,11 +64,8 @@ func BenchmarkQuota(b *testing.B) {
 	noError(b, err)
 	b.Cleanup(func() { noError(b, broker.Kill()) })
 	connect := func(b *testing.B, opts ...kgo.Opt) *kgo.Client {
-		client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(broker.Addr()), kgo.DefaultProduceTopic("limited"),
+		return kafkatest.NewFranz(b, append(opts, kgo.SeedBrokers(broker.Addr()), kgo.DefaultProduceTopic("limited"),
 			kgo.ProducerBatchMaxBytes(64<<10), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MaxBufferedRecords(1000))...)
-		noError(b, err)
-		b.Cleanup(client.Close)
-		return client
 	}
 	admin := kadm.NewClient(connect(b))
 	_, err = admin.CreateTopic(b.Context(), 1, 1, nil, "limited")

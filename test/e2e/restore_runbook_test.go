@@ -46,18 +46,18 @@ func followRestoreRunbook(t *testing.T, binary string) {
 	data, clusterID := restoreBackup(t, dir)
 	pinned := fmt.Sprintf("cluster-id = %q\n", clusterID)
 	checkOften := "[broker]\nlog.retention.check.interval.ms = 100\n"
-	first := ownBroker(t, brokerproc.Config{Data: data, Set: twoCopies, Peer: freePeer(t), Args: configArguments(t, pinned+checkOften)})
+	first := ownBroker(t, brokerproc.Config{Data: data, Set: twoCopies, Peer: freeAddr(t), Args: configArguments(t, pinned+checkOften)})
 	wantUnderReplicated(t, first)
 
 	// The new cluster ID keeps a node of the drill from joining the original by mistake.
-	stray := append(serveArgs(t, t.TempDir()), "--peer-listen", freePeer(t), "--join", original.Config(0).Peer)
+	stray := append(serveArgs(t, t.TempDir()), "--peer-listen", freeAddr(t), "--join", original.Config(0).Peer)
 	wantExitAndOutput(t, 2, "belongs to cluster", append(stray, configArguments(t, pinned)...)...)
 
 	// Steps 4 and 5. No command adds the replicas.
 	nodes := []*brokerproc.Broker{first}
 	joining := configArguments(t, fmt.Sprintf("join = [%q]\n", first.Config().Peer)+pinned+checkOften)
 	for range 2 {
-		nodes = append(nodes, ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: twoCopies, Peer: freePeer(t), Args: joining}))
+		nodes = append(nodes, ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: twoCopies, Peer: freeAddr(t), Args: joining}))
 	}
 	runLine(t, first, "cluster status --wait")
 	for topic, replicas := range map[string]int{"payments": 3, "kept": 3, "solo": 1, "__consumer_offsets": 3} {
@@ -205,11 +205,4 @@ func awaitPrinted(t *testing.T, b *brokerproc.Broker, line, pattern string) {
 		e := runCLI(t, b, nil, strings.Fields(line)...)
 		return e.code == 0 && want.MatchString(e.stdout), fmt.Sprintf("oncemq %s: want %s, got:\n%s%s", line, pattern, e.stdout, e.stderr)
 	})
-}
-
-func freePeer(t *testing.T) string {
-	t.Helper()
-	address, err := brokerproc.FreeAddr()
-	noError(t, err)
-	return address
 }

@@ -6,8 +6,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // The secured cluster on one machine in docs/security.md works as written, on free ports.
@@ -27,10 +25,7 @@ func TestSecurityWalkthrough(t *testing.T) {
 	for _, prefix := range []string{"909", "919", "964"} {
 		setup += "p" + prefix + "=(0"
 		for range 3 {
-			address, err := brokerproc.FreeAddr()
-			if err != nil {
-				t.Fatal(err)
-			}
+			address := freeAddr(t)
 			setup += " " + address[strings.LastIndexByte(address, ':')+1:]
 		}
 		setup += ")\n"

@@ -20,6 +20,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -117,8 +118,7 @@ func TestFreshBatchesBetweenFramesMatchReadResponse(t *testing.T) {
 // TLS reads fresh batches in chunks while it sends them, and its client gets the same bytes.
 func TestTLSResponseMatchesSendfileResponse(t *testing.T) {
 	t.Parallel()
-	address, err := brokerproc.FreeAddr()
-	noError(t, err)
+	address := freeAddr(t)
 	ca := testcert.NewCA()
 	cert, key := ca.Server().Write(t.TempDir(), "server")
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: []string{"log.segment.bytes=1048576"}, Args: []string{
@@ -196,8 +196,7 @@ func TestSendfileVerifiesBatchHeader(t *testing.T) {
 	topic := newTopic(t, c, 1)
 	stored := storeNoise(t, c, topic, 0, 1, 100_000)
 	name := largeSegments(t, b)[0]
-	content, err := os.ReadFile(name)
-	noError(t, err)
+	content := ostest.Read(t, name)
 	content[len(content)-stored+rawclient.FieldBaseOffset+7]++
 	noError(t, os.WriteFile(name, content, 0))
 	if a, err := c.Fetch(rawclient.FetchVersion, topic, 0, 0, 0); err != nil || a.Code != 56 {

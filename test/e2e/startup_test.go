@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -46,10 +47,7 @@ func serveArgs(t *testing.T, data string) []string {
 	t.Helper()
 	args := []string{"serve", "--data", data}
 	for _, flag := range []string{"--listen", "--http"} {
-		addr, err := brokerproc.FreeAddr()
-		if err != nil {
-			t.Fatal(err)
-		}
+		addr := freeAddr(t)
 		args = append(args, flag, addr)
 	}
 	return args
@@ -155,10 +153,7 @@ func TestNewerFormatIsRejected(t *testing.T) {
 	if err != nil || len(states) != 1 {
 		t.Fatalf("state files %v, %v, want one", states, err)
 	}
-	state, err := os.ReadFile(states[0])
-	if err != nil {
-		t.Fatal(err)
-	}
+	state := ostest.Read(t, states[0])
 	original := append([]byte(nil), state...)
 	setFormat(t, state, 2, 2)
 	if err := os.WriteFile(states[0], state, 0o600); err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -37,12 +38,7 @@ func impatientOptions(addrs []string, more ...kgo.Opt) []kgo.Opt {
 
 func impatientClient(t *testing.T, addrs []string, more ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	client, err := kgo.NewClient(impatientOptions(addrs, more...)...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(client.Close)
-	return client
+	return kafkatest.NewFranz(t, impatientOptions(addrs, more...)...)
 }
 
 // A copier moves each input record to three partitions in one transaction with its offset. It

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -41,10 +42,7 @@ func rejectsTransactions(t *testing.T, b *brokerproc.Broker) {
 	rejectsTransactionalBatches(t, dial(t, b))
 	rejectsTransactionAPIs(t, b)
 
-	client, err := kgo.NewClient(kgo.SeedBrokers(b.Addr()), kgo.TransactionalID("payments-1"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	client := kafkatest.NewFranz(t, kgo.SeedBrokers(b.Addr()), kgo.TransactionalID("payments-1"))
 	defer client.Close()
 	if _, _, err := client.ProducerID(t.Context()); !errors.Is(err, kerr.UnsupportedVersion) {
 		t.Errorf("franz-go with a transactional id: %v", err)

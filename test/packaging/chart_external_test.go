@@ -14,6 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 // serviceSpec has the fields of a Service that external access uses.
@@ -82,12 +84,7 @@ func forward(client net.Conn, target string) {
 
 func newClient(t *testing.T, seed string, options ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(seed))...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(client.Close)
-	return client
+	return kafkatest.NewFranz(t, append(options, kgo.SeedBrokers(seed))...)
 }
 
 // awaitAdvertised checks that the client is given exactly these addresses, and that they respond.

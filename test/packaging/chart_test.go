@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v4"
+
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 const chartDir = "../../packaging/helm/oncemq"
@@ -122,7 +124,7 @@ func TestChartRejectsUnsafeValues(t *testing.T) {
 func TestChartHasTheMonitoringFiles(t *testing.T) {
 	t.Parallel()
 	objects := renderChart(t, securedValues)
-	if objects["ConfigMap/pay-oncemq-dashboard"].Data["oncemq.json"] != readText(t, dashboardFile) {
+	if objects["ConfigMap/pay-oncemq-dashboard"].Data["oncemq.json"] != ostest.ReadText(t, dashboardFile) {
 		t.Errorf("the ConfigMap differs from %s", dashboardFile)
 	}
 	var rules []alertRule

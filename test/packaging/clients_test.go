@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
 
@@ -81,7 +82,7 @@ func (s *statefulSet) startClient(name string) (pod *localContainer, metrics str
 
 	for _, v := range spec.Env {
 		if ref := v.ValueFrom.SecretKeyRef; ref.Name != "" {
-			v.Value = readText(s.t, filepath.Join(s.secrets[ref.Name], ref.Key))
+			v.Value = ostest.ReadText(s.t, filepath.Join(s.secrets[ref.Name], ref.Key))
 		}
 		pod.env = append(pod.env, v.Name+"="+v.Value)
 	}

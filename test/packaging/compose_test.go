@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v4"
+
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 type composeFile struct {
@@ -27,7 +29,7 @@ type composeFile struct {
 
 func testCompose(t *testing.T, network *localNetwork) {
 	var file composeFile
-	if err := yaml.Unmarshal([]byte(readText(t, "../../packaging/compose.yaml")), &file); err != nil {
+	if err := yaml.Unmarshal([]byte(ostest.ReadText(t, "../../packaging/compose.yaml")), &file); err != nil {
 		t.Fatal(err)
 	}
 	names := slices.Sorted(maps.Keys(file.Services))

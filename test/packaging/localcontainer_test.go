@@ -19,6 +19,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // The Compose file, the chart and the relay's unit share one build of the binary.
@@ -124,7 +125,7 @@ func (c *localContainer) start() {
 	c.t.Cleanup(func() {
 		_ = process.Wait()
 		if c.t.Failed() {
-			c.t.Logf("log of %s:\n%s", c.host, readText(c.t, log.Name()))
+			c.t.Logf("log of %s:\n%s", c.host, ostest.ReadText(c.t, log.Name()))
 		}
 	})
 }

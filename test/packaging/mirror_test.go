@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cli/mirrorcmd"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
 
@@ -27,10 +28,7 @@ func scrapeCopier(t *testing.T, source string) string {
 func (s *statefulSet) checkCopier() {
 	t := s.t
 	source := brokertest.Start(t, 1).Addr(1)
-	client, err := kgo.NewClient(kgo.SeedBrokers(source))
-	if err != nil {
-		t.Fatal(err)
-	}
+	client := kafkatest.NewFranz(t, kgo.SeedBrokers(source))
 	defer client.Close()
 	if _, err := kadm.NewClient(client).CreateTopics(t.Context(), 1, 1, nil, "orders.eu", "ordersXus"); err != nil {
 		t.Fatal(err)

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -25,6 +24,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
 
@@ -48,19 +48,10 @@ type dashboard struct {
 	}
 }
 
-func readText(t *testing.T, name string) string {
-	t.Helper()
-	content, err := os.ReadFile(name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(content)
-}
-
 func readAlertRules(t *testing.T) (rules []alertRule) {
 	t.Helper()
 	var file struct{ Groups []struct{ Rules []alertRule } }
-	if err := yaml.Unmarshal([]byte(readText(t, alertsFile)), &file); err != nil || len(file.Groups) == 0 {
+	if err := yaml.Unmarshal([]byte(ostest.ReadText(t, alertsFile)), &file); err != nil || len(file.Groups) == 0 {
 		t.Fatalf("%s has no groups: %v", alertsFile, err)
 	}
 	for _, g := range file.Groups {
@@ -71,7 +62,7 @@ func readAlertRules(t *testing.T) (rules []alertRule) {
 
 func readDashboard(t *testing.T) (d dashboard) {
 	t.Helper()
-	if err := json.Unmarshal([]byte(readText(t, dashboardFile)), &d); err != nil || len(d.Panels) == 0 {
+	if err := json.Unmarshal([]byte(ostest.ReadText(t, dashboardFile)), &d); err != nil || len(d.Panels) == 0 {
 		t.Fatalf("%s has no panels: %v", dashboardFile, err)
 	}
 	return d
@@ -132,11 +123,7 @@ func startMonitoredCluster(t *testing.T) *monitoredCluster {
 		cfg.AuditLog = filepath.Join(t.TempDir(), "audit")
 	})
 
-	client, err := kgo.NewClient(kgo.SeedBrokers(cluster.Addr(1)), kgo.DefaultProduceTopic("payments"), kgo.ProducerLinger(0))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(client.Close)
+	client := kafkatest.NewFranz(t, kgo.SeedBrokers(cluster.Addr(1)), kgo.DefaultProduceTopic("payments"), kgo.ProducerLinger(0))
 
 	c := &monitoredCluster{Cluster: cluster, client: client}
 	configs := map[string]*string{"dedup.by": new("key"), "dedup.missing": new("reject")}
@@ -166,11 +153,7 @@ func (c *monitoredCluster) use(t *testing.T) {
 // joinShareGroup leaves a member in a share group until the test ends.
 func (c *monitoredCluster) joinShareGroup(t *testing.T) {
 	t.Helper()
-	member, err := kgo.NewClient(kgo.SeedBrokers(c.Addr(1)), kgo.ShareGroup("workers"), kgo.ConsumeTopics("payments"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(member.Close)
+	kafkatest.NewFranz(t, kgo.SeedBrokers(c.Addr(1)), kgo.ShareGroup("workers"), kgo.ConsumeTopics("payments"))
 
 	await(t, "share group", func() error {
 		if !strings.Contains(c.scrape(t), `oncemq_share_group_lag{group="workers"`) {
@@ -252,7 +235,7 @@ func TestAlertsLinkToExistingRunbooks(t *testing.T) {
 		link := strings.TrimPrefix(r.Annotations["runbook_url"], "https://github.com/oncemq/oncemq/blob/main/")
 		file, anchor, _ := strings.Cut(link, "#")
 		heading := regexp.MustCompile(`(?mi)^#+ ` + strings.ReplaceAll(regexp.QuoteMeta(anchor), "-", "[- ]") + `$`)
-		if !heading.MatchString(readText(t, "../../"+file)) {
+		if !heading.MatchString(ostest.ReadText(t, "../../"+file)) {
 			t.Errorf("%s: %s has no heading for #%s", r.Alert, file, anchor)
 		}
 	}

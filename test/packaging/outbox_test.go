@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/cli/outboxcmd"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 	"github.com/oncemq/oncemq/internal/testutil/pgtest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
@@ -112,7 +113,7 @@ func (s *statefulSet) checkRelay() {
 // testRelayUnit runs the unit's command with the options that docs/outbox.md shows.
 func testRelayUnit(t *testing.T, network *localNetwork) {
 	const table = "billing.outbox"
-	unit := readText(t, "../../packaging/oncemq-outbox.service")
+	unit := ostest.ReadText(t, "../../packaging/oncemq-outbox.service")
 	database := startSecuredDatabase(t, table)
 	bootstrap := brokertest.Start(t, 1).Addr(1)
 
@@ -128,7 +129,7 @@ func testRelayUnit(t *testing.T, network *localNetwork) {
 	relay.mount(config, path.Dir(submatches(`(?m)^EnvironmentFile=(.*)`, unit)[0]))
 
 	// Of two variables with the same name, the later one counts.
-	options := submatches(`(?m)^ +((?:PG[A-Z]+|OUTBOX_OPTIONS)=.*)`, strings.ReplaceAll(readText(t, "../../docs/outbox.md"), "'", ""))
+	options := submatches(`(?m)^ +((?:PG[A-Z]+|OUTBOX_OPTIONS)=.*)`, strings.ReplaceAll(ostest.ReadText(t, "../../docs/outbox.md"), "'", ""))
 	relay.env = append(options, "PGHOST="+database["host"], "PGPORT="+database["port"],
 		"PGUSER="+database["user"], "PGPASSWORD="+database["password"])
 

@@ -11,6 +11,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 var releaseArchitectures = []string{"amd64", "arm64"}
@@ -49,7 +51,7 @@ func releaseCheckBinary(t *testing.T, binary, licenses, system, arch string) {
 	for _, module := range info.Deps {
 		titles = append(titles, "\n"+module.Path+" "+module.Version+": LICENSE")
 	}
-	releaseContains(t, licenses, readText(t, licenses), titles...)
+	releaseContains(t, licenses, ostest.ReadText(t, licenses), titles...)
 }
 
 // releaseUnpack unpacks an archive outside the checkout, and returns its only directory.
@@ -89,7 +91,7 @@ func TestReleaseArchivesMatchTheirPlatforms(t *testing.T) {
 		for _, arch := range releaseArchitectures {
 			dir := releaseUnpack(t, system, arch)
 			releaseCheckBinary(t, dir+"/oncemq", dir+"/THIRD_PARTY_LICENSES", system, arch)
-			releaseContains(t, "LICENSE", readText(t, dir+"/LICENSE"), "Apache License")
+			releaseContains(t, "LICENSE", ostest.ReadText(t, dir+"/LICENSE"), "Apache License")
 		}
 	}
 }

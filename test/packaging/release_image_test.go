@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // imageStore runs buildah on a temporary image store. It contacts no registry.
@@ -35,7 +37,7 @@ func (s imageStore) addLocalGo(t *testing.T) (volumes []string) {
 	}
 	releaseRun(t, "mkdir", root+"/tmp")
 	const certificates = "/etc/ssl/certs/ca-certificates.crt"
-	releaseWrite(t, root+certificates, readText(t, certificates))
+	releaseWrite(t, root+certificates, ostest.ReadText(t, certificates))
 	s.buildah(t, "config", "--env", "PATH=/goroot/bin:/usr/bin", "--env", "GOPROXY=off",
 		"--env", "GOMODCACHE=/gomodcache", "--env", "GOCACHE=/gocache", container)
 	s.buildah(t, "commit", container, "local-go")
@@ -69,13 +71,13 @@ func TestImageHasBinaryOfItsPlatform(t *testing.T) {
 		}
 		root := s.buildah(t, "mount", s.buildah(t, "from", "--pull-never", "--arch", arch, name))
 		releaseCheckBinary(t, root+"/oncemq", root+"/licenses/THIRD_PARTY_LICENSES", "linux", arch)
-		releaseContains(t, "the CA file", readText(t, root+"/etc/ssl/certs/ca-certificates.crt"), "BEGIN CERTIFICATE")
+		releaseContains(t, "the CA file", ostest.ReadText(t, root+"/etc/ssl/certs/ca-certificates.crt"), "BEGIN CERTIFICATE")
 		if arch != runtime.GOARCH {
 			continue
 		}
 		releaseContains(t, "the version", releaseRun(t, root+"/oncemq", "version"), "oncemq v1.2.3 (abc)")
 		const bootID = "/proc/sys/kernel/random/boot_id" // an engine would mount /proc
-		releaseWrite(t, root+bootID, readText(t, bootID))
+		releaseWrite(t, root+bootID, ostest.ReadText(t, bootID))
 		broker := releaseServe(t, slices.Concat([]string{"chroot", "--userspec", config.User, root}, config.Entrypoint, config.Cmd), config.Env...)
 		broker.roundTrip(t, root+"/oncemq", "first")
 		broker.checkConsole(t)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // releaseHost is a temporary root directory on which systemd seems to run. Its systemctl only
@@ -33,7 +34,7 @@ func (h releaseHost) run(t *testing.T, wantCalls string, command ...string) stri
 	cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
 	cmd.Env = []string{"PATH=" + h.root + "/fake:/usr/sbin:/usr/bin:/sbin:/bin", "DPKG_ROOT=" + h.root}
 	out := releaseOutput(t, cmd)
-	calls := regexp.MustCompile(`(?m)^is-active.*\n`).ReplaceAllString(readText(t, h.root+"/fake/calls"), "")
+	calls := regexp.MustCompile(`(?m)^is-active.*\n`).ReplaceAllString(ostest.ReadText(t, h.root+"/fake/calls"), "")
 	if calls != wantCalls {
 		t.Errorf("%q called systemctl with %q, want %q", command, calls, wantCalls)
 	}
@@ -79,7 +80,7 @@ func TestReleaseDebKeepsConfigAndData(t *testing.T) {
 
 	releaseWrite(t, h.root+"/etc/systemd/system/oncemq.service", "")
 	releaseContains(t, "the output of dpkg", h.dpkg(t, unitReload, "--install", deb), "/etc/systemd/system/oncemq.service overrides")
-	releaseContains(t, "/etc/passwd", readText(t, h.root+"/etc/passwd"), "oncemq:", "oncemq-mirror:", "oncemq-outbox:")
+	releaseContains(t, "/etc/passwd", ostest.ReadText(t, h.root+"/etc/passwd"), "oncemq:", "oncemq-mirror:", "oncemq-outbox:")
 	broker = releaseServe(t, unitCommand(t, h.root, unit))
 	broker.roundTrip(t, binary, "installed", "0.1.0")
 	broker.checkConsole(t)
@@ -93,7 +94,7 @@ func TestReleaseDebKeepsConfigAndData(t *testing.T) {
 	if _, err := os.Stat(binary); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("after the removal: Stat(%s) = %v, want ErrNotExist", binary, err)
 	}
-	if got := readText(t, config); got != operatorConfig {
+	if got := ostest.ReadText(t, config); got != operatorConfig {
 		t.Errorf("after the removal: configuration = %q, want %q", got, operatorConfig)
 	}
 
@@ -111,7 +112,7 @@ func TestReleaseDebContents(t *testing.T) {
 		releaseRun(t, "dpkg-deb", "--extract", deb, root)
 		share := root + "/usr/share/"
 		releaseCheckBinary(t, root+"/usr/bin/oncemq", share+"doc/oncemq/THIRD_PARTY_LICENSES", "linux", arch)
-		releaseContains(t, "copyright", readText(t, share+"doc/oncemq/copyright"), "Apache License")
+		releaseContains(t, "copyright", ostest.ReadText(t, share+"doc/oncemq/copyright"), "Apache License")
 		if arch != runtime.GOARCH {
 			continue
 		}
@@ -157,12 +158,12 @@ func TestReleaseRPM(t *testing.T) {
 		script("POSTIN", "2", unitReload)
 		script("PREUN", "1", "")
 		script("POSTUN", "1", unitReload)
-		releaseContains(t, config, readText(t, config), "# edited")
+		releaseContains(t, config, ostest.ReadText(t, config), "# edited")
 
 		script("PREUN", "0", unitDisable)
 		rpm("--erase", "--noscripts", "oncemq")
 		script("POSTUN", "0", unitReload)
-		if got := readText(t, config+".rpmsave") + "," + readText(t, data); got != "# edited,records" {
+		if got := ostest.ReadText(t, config+".rpmsave") + "," + ostest.ReadText(t, data); got != "# edited,records" {
 			t.Errorf("after the removal: configuration and data = %q", got)
 		}
 	}

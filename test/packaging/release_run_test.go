@@ -14,6 +14,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // releaseRun runs a command, which must succeed, and returns its standard output.
@@ -64,7 +66,7 @@ func releaseContains(t *testing.T, subject, text string, wants ...string) {
 // unitCommand returns the ExecStart of a unit file, with its paths moved below root.
 func unitCommand(t *testing.T, root, unit string) []string {
 	t.Helper()
-	start := regexp.MustCompile(`(?m)^ExecStart=(.*)$`).FindStringSubmatch(readText(t, unit))
+	start := regexp.MustCompile(`(?m)^ExecStart=(.*)$`).FindStringSubmatch(ostest.ReadText(t, unit))
 	if start == nil {
 		t.Fatalf("%s has no ExecStart", unit)
 	}

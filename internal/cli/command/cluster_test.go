@@ -21,7 +21,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -241,14 +240,8 @@ func TestReadinessFollowsQuorum(t *testing.T) {
 // A founding voter that waits for the others can be stopped. A restart without founders is
 // rejected, and one with a corrected list forms the cluster.
 func TestWaitingFounderStopsAndAcceptsCorrectedList(t *testing.T) {
-	address, err := brokerproc.FreeAddr()
-	if err != nil {
-		t.Fatal(err)
-	}
-	absent, err := brokerproc.FreeAddr()
-	if err != nil {
-		t.Fatal(err)
-	}
+	address := freeAddr(t)
+	absent := freeAddr(t)
 	o := serveFlags{data: filepath.Join(t.TempDir(), "data"), listen: "127.0.0.1:0", http: "127.0.0.1:0"}
 	o.peers = peerFlags(address, address, absent)
 	ctx, cancel := context.WithCancel(t.Context())

@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
@@ -22,10 +23,7 @@ import (
 // not grow with their number.
 func TestProduceAndConsumeManyPartitions(t *testing.T) {
 	const partitions, bytesPerPartitionMax = 10_000, 30_000
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := ostest.Listen(t)
 	node := fakenode.New()
 	node.Apply(&metadata.RegisterNode{Node: fakenode.ID, Nonce: metadata.ID{2}, Host: "127.0.0.1", Port: int32(l.Addr().(*net.TCPAddr).Port)})
 	if host := node.Brokers()[0].Host; host != "127.0.0.1" {
@@ -43,7 +41,7 @@ func TestProduceAndConsumeManyPartitions(t *testing.T) {
 	}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	err = runIn(t.Context(), env, "consume wide -e -b", l.Addr().String())
+	err := runIn(t.Context(), env, "consume wide -e -b", l.Addr().String())
 	runtime.ReadMemStats(&after)
 	distinct := make(map[string]bool)
 	for line := range strings.Lines(out.String()) {

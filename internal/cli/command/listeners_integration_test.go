@@ -10,7 +10,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -18,10 +17,7 @@ func TestRepeatedListenFlagsBindEveryAddress(t *testing.T) {
 	args := []string{"serve", "--data", t.TempDir(), "--set", "disk.reserve.bytes=4096"}
 	var addresses []string
 	for _, flag := range []string{"--listen", "--listen", "--http", "--http", "--peer-listen", "--peer-listen"} {
-		address, err := brokerproc.FreeAddr()
-		if err != nil {
-			t.Fatal(err)
-		}
+		address := freeAddr(t)
 		args, addresses = append(args, flag, address), append(addresses, address)
 	}
 	ctx, stop := context.WithCancel(t.Context())

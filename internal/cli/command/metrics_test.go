@@ -8,7 +8,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -30,10 +29,7 @@ func get(t *testing.T, url string) (status int, body string) {
 
 // After a stored, a duplicate and a rejected batch, the metrics show each of them.
 func TestMetricsReflectTraffic(t *testing.T) {
-	httpAddr, err := brokerproc.FreeAddr()
-	if err != nil {
-		t.Fatal(err)
-	}
+	httpAddr := freeAddr(t)
 	withServe(t, serveFlags{data: t.TempDir(), http: httpAddr, pprof: true}, func(c *rawclient.Client, _ string) {
 		produceStoredDuplicateAndGap(t, c)
 		commitOffset(t, c)

@@ -6,8 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // checkConfig runs serve --check-config, and returns its standard output and standard error.
@@ -67,10 +65,7 @@ func TestHomeIsExpandedInEverySource(t *testing.T) {
 func TestHomeIsExpandedInOtherCommands(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
-	unused, err := brokerproc.FreeAddr()
-	if err != nil {
-		t.Fatal(err)
-	}
+	unused := freeAddr(t)
 	for _, line := range []string{
 		"check-data ~/missing", "accept-loss ~/missing t/0",
 		"produce t --file=~/missing -b " + unused, "topic list --command-config=~/missing -b " + unused,

@@ -1,20 +1,18 @@
 package command
 
 import (
-	"os"
 	"regexp"
 	"slices"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // checkDefaultMetrics checks that a broker without optional features exports exactly the metrics of
 // the reference that need none.
 func checkDefaultMetrics(t *testing.T, scrape string) {
 	t.Helper()
-	page, err := os.ReadFile(referenceDir + "metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	page := ostest.Read(t, referenceDir+"metrics.md")
 	names := func(before, text string) (all []string) {
 		for _, m := range regexp.MustCompile("(?m)^"+before+`((?:oncemq|kafka)_\w+)`).FindAllStringSubmatch(text, -1) {
 			all = append(all, m[1])

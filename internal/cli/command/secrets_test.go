@@ -3,7 +3,6 @@ package command
 import (
 	"context"
 	"fmt"
-	"net"
 	"os"
 	"slices"
 	"strings"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/broker/config"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // Every part of a secret in these tests contains marker.
@@ -72,11 +72,7 @@ func (t secretTest) run(cmd *cobra.Command, more ...string) string {
 
 func TestNoCommandPrintsASecret(t *testing.T) {
 	t.Chdir(t.TempDir())
-	broker, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer broker.Close()
+	broker := ostest.Listen(t)
 	t.Setenv(config.BootstrapEnv, broker.Addr().String())
 
 	root := rootCommand(nil)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -90,10 +90,7 @@ func connect(t *testing.T, addr string) *rawclient.Client {
 func withServe(t *testing.T, o serveFlags, do func(c *rawclient.Client, addr string), assignments ...string) {
 	t.Helper()
 	o.settings = append(assignments, "disk.reserve.bytes=4096")
-	addr, err := brokerproc.FreeAddr()
-	if err != nil {
-		t.Fatal(err)
-	}
+	addr := freeAddr(t)
 	o.listen = addr
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -136,11 +133,7 @@ func TestServeReportsItsRack(t *testing.T) {
 }
 
 func TestPortInUseErrorNamesFlag(t *testing.T) {
-	held, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer held.Close()
+	held := ostest.Listen(t)
 	taken, free := held.Addr().String(), "127.0.0.1:0"
 	data := filepath.Join(t.TempDir(), "data")
 	for flag, o := range map[string]serveFlags{
@@ -153,4 +146,14 @@ func TestPortInUseErrorNamesFlag(t *testing.T) {
 		}
 	}
 	mustNotExist(t, data)
+}
+
+// freeAddr returns a loopback address on which nothing listens.
+func freeAddr(t testing.TB) string {
+	t.Helper()
+	address, err := brokerproc.FreeAddr()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return address
 }

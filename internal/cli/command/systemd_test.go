@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -93,9 +94,5 @@ func TestMirrorUnitRunsCopier(test *testing.T) {
 
 func readPackagingFile(t *testing.T, name string) string {
 	t.Helper()
-	content, err := os.ReadFile("../../../packaging/" + name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(content)
+	return ostest.ReadText(t, "../../../packaging/"+name)
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 var crashSeeds = flag.Int("bootstrap.seeds", 60, "number of seeds in the crash tests")
@@ -57,37 +58,19 @@ func newSeededRand(seed uint64) *seededRand {
 	return &seededRand{seed: seed, rng: mathrand.New(mathrand.NewPCG(seed, 6))}
 }
 
-// logBuffer collects log output.
-type logBuffer struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *logBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
-}
-
 // testNetwork connects founders in memory.
 type testNetwork struct {
 	t    testing.TB
 	rng  *seededRand
 	loss int // percentage of requests, and of responses, that are lost
-	log  *logBuffer
+	log  *logtest.Buffer
 
 	mu    sync.Mutex
 	alive map[string]*Identity
 }
 
 func newTestNetwork(t testing.TB, seed uint64) *testNetwork {
-	return &testNetwork{t: t, rng: newSeededRand(seed), log: &logBuffer{}, alive: map[string]*Identity{}}
+	return &testNetwork{t: t, rng: newSeededRand(seed), log: &logtest.Buffer{}, alive: map[string]*Identity{}}
 }
 
 func (f *testNetwork) config(fs vfs.FS, self string, list []string) IdentityConfig {

@@ -3,7 +3,6 @@ package metadata
 import (
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"reflect"
 	"regexp"
@@ -12,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/security/quota"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // findInSource returns the first group of each match of a pattern in this package, without its tests.
@@ -23,10 +23,7 @@ func findInSource(t *testing.T, pattern string) []string {
 		if strings.HasSuffix(file, "_test.go") {
 			continue
 		}
-		source, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
+		source := ostest.Read(t, file)
 		for _, match := range regexp.MustCompile(pattern).FindAllSubmatch(source, -1) {
 			found = append(found, string(match[1]))
 		}
@@ -69,10 +66,7 @@ func TestCommandRowsAreComplete(t *testing.T) {
 }
 
 func TestEveryCommandIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/design/formats.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	page := ostest.Read(t, "../../../docs/design/formats.md")
 	_, section, _ := strings.Cut(string(page), "\n## Metadata commands\n")
 	section, _, _ = strings.Cut(section, "\n#")
 	for _, row := range commands {

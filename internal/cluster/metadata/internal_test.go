@@ -2,11 +2,11 @@ package metadata
 
 import (
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 func TestEachInternalTopicHasARow(t *testing.T) {
@@ -35,8 +35,7 @@ func TestInternalTopicsLeaveOlderClustersAlone(t *testing.T) {
 }
 
 func TestInternalTopicsBehaveAsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/design/metadata.md")
-	must(t, err)
+	page := ostest.Read(t, "../../../docs/design/metadata.md")
 	yesNo := map[bool]string{true: "yes", false: "no"}
 	copied := map[BackupOrder]string{
 		BackupOrdinary: "with the others", BackupFirst: "first", BackupLast: "last", BackupNever: "never",

@@ -8,16 +8,14 @@ import (
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // A connection without a writer goroutine sends until its socket is full. The writer then sends the
 // rest of the last frame ahead of everything else.
 func TestDirectWritesNeverWaitAndKeepTheOrder(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
+	l := ostest.Listen(t)
 	local, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)

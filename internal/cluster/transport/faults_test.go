@@ -127,8 +127,8 @@ func TestDialerRejectsWrongAcceptor(t *testing.T) {
 			}
 			nc.Close()
 			synctest.Wait()
-			if d.log.count(text) != 1 || len(d.events) > 0 {
-				t.Errorf("the log:\n%s", d.log.text())
+			if d.log.Count(text) != 1 || len(d.events) > 0 {
+				t.Errorf("the log:\n%s", d.log.String())
 			}
 			l.Close()
 			closeAll(d)

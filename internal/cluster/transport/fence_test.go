@@ -60,8 +60,8 @@ func TestCopiedDataDirectoryIsFenced(t *testing.T) {
 			}
 			second.listener.Close()
 		}
-		if n := a.log.count("level=ERROR"); n != 2 || a.log.count("copied") != 2 {
-			t.Errorf("peer's log:\n%s", a.log.text())
+		if n := a.log.Count("level=ERROR"); n != 2 || a.log.Count("copied") != 2 {
+			t.Errorf("peer's log:\n%s", a.log.String())
 		}
 		if n := a.count(); len(n) > 0 || !a.transport.Connected(2) || !b.transport.Connected(1) {
 			t.Errorf("the original process was disturbed: %v", n)
@@ -101,7 +101,7 @@ func TestReplacedProcessIsFencedWithItsReplacement(t *testing.T) {
 		}
 		for _, n := range []*testNode{b, second} {
 			if n.count()["expelled"] > 0 {
-				t.Errorf("a process was fenced twice:\n%s", n.log.text())
+				t.Errorf("a process was fenced twice:\n%s", n.log.String())
 			}
 		}
 		closeAll(a, b, second, third)
@@ -136,8 +136,8 @@ func TestLateHandshakeDoesNotFenceSuccessor(t *testing.T) {
 			t.Errorf("unexpected response kind %d, %v", f.kind, err)
 		}
 		time.Sleep(10 * time.Second)
-		if n := a.count(); n["down"] > 0 || a.log.count("level=ERROR") > 0 {
-			t.Errorf("the live process was disturbed: %v\n%s", n, a.log.text())
+		if n := a.count(); n["down"] > 0 || a.log.Count("level=ERROR") > 0 {
+			t.Errorf("the live process was disturbed: %v\n%s", n, a.log.String())
 		}
 		closeAll(a, next)
 	})
@@ -176,8 +176,8 @@ func TestLateFramesDoNotFenceSuccessor(t *testing.T) {
 			t.Errorf("the next process was admitted after %s, want 2s to 5s", took)
 		}
 		time.Sleep(10 * time.Second)
-		if n := next.count(); n["expelled"] > 0 || !a.transport.Connected(2) || a.log.count("level=ERROR") > 0 {
-			t.Errorf("the live process was disturbed: %v\n%s", n, a.log.text())
+		if n := next.count(); n["expelled"] > 0 || !a.transport.Connected(2) || a.log.Count("level=ERROR") > 0 {
+			t.Errorf("the live process was disturbed: %v\n%s", n, a.log.String())
 		}
 		closeAll(a, next)
 	})

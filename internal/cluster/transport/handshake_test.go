@@ -40,11 +40,11 @@ func TestWrongPeersAreRejected(t *testing.T) {
 				a.join()
 				d.join()
 				time.Sleep(30 * time.Second)
-				if n := d.log.count(c.text); n != 1 {
-					t.Errorf("the dialer logged the reason %d times, want 1:\n%s", n, d.log.text())
+				if n := d.log.Count(c.text); n != 1 {
+					t.Errorf("the dialer logged the reason %d times, want 1:\n%s", n, d.log.String())
 				}
-				if n := a.log.count(c.text); n != 1 {
-					t.Errorf("the acceptor logged the reason %d times, want 1:\n%s", n, a.log.text())
+				if n := a.log.Count(c.text); n != 1 {
+					t.Errorf("the acceptor logged the reason %d times, want 1:\n%s", n, a.log.String())
 				}
 				if len(d.events)+len(a.events) > 0 {
 					t.Error("a handler received an event")
@@ -95,8 +95,8 @@ func TestVersionNegotiation(t *testing.T) {
 			}
 			nc.Close()
 			synctest.Wait()
-			if c.text != "" && a.log.count(c.text) != 1 {
-				t.Errorf("the log:\n%s", a.log.text())
+			if c.text != "" && a.log.Count(c.text) != 1 {
+				t.Errorf("the log:\n%s", a.log.String())
 			}
 		}
 		closeAll(a)
@@ -134,8 +134,8 @@ func TestNonPeerConnectionsAreClosed(t *testing.T) {
 			}
 		}
 		for text, want := range map[string]int{"not a OnceMQ peer": 1, "checksum": 1, "too large": 1, "unexpected frame kind 7": 1} {
-			if n := a.log.count(text); n != want {
-				t.Errorf("%q logged %d times, want 1:\n%s", text, n, a.log.text())
+			if n := a.log.Count(text); n != want {
+				t.Errorf("%q logged %d times, want 1:\n%s", text, n, a.log.String())
 			}
 		}
 		if len(a.events) > 0 {
@@ -179,11 +179,11 @@ func TestSilentConnectionsDoNotBlockPeers(t *testing.T) {
 		}
 		come(2 * handshakesMax)
 		time.Sleep(2 * handshakeTimeout)
-		if n := a.count(); n["down"] > 0 || !a.transport.Connected(2) || b.log.count("the oldest connection") != 1 || b.log.count("closed network") > 0 {
-			t.Errorf("events = %v, log:\n%s", n, b.log.text())
+		if n := a.count(); n["down"] > 0 || !a.transport.Connected(2) || b.log.Count("the oldest connection") != 1 || b.log.Count("closed network") > 0 {
+			t.Errorf("events = %v, log:\n%s", n, b.log.String())
 		}
-		if n := b.log.count("timed out after 5s"); n != 1 {
-			t.Errorf("handshake timeout logged %d times, want 1:\n%s", n, b.log.text())
+		if n := b.log.Count("timed out after 5s"); n != 1 {
+			t.Errorf("handshake timeout logged %d times, want 1:\n%s", n, b.log.String())
 		}
 		closeAll(a, b)
 	})
@@ -238,8 +238,8 @@ func TestBootstrapQueriesBeforeAndAfterJoin(t *testing.T) {
 		ask("who are you?")
 		a.join()
 		time.Sleep(10 * time.Second)
-		if a.log.text() != "" || b.log.text() != "" {
-			t.Errorf("in the logs:\n%s\n%s", a.log.text(), b.log.text())
+		if a.log.String() != "" || b.log.String() != "" {
+			t.Errorf("in the logs:\n%s\n%s", a.log.String(), b.log.String())
 		}
 		b.join()
 		began := time.Now()

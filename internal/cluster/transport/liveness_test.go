@@ -47,7 +47,7 @@ func TestLateRaftMessagesAreDiscarded(t *testing.T) {
 				t.Fatalf("got message %d, want %d", got, want)
 			}
 		}
-		if lines, lost := b.log.count("more than 3 s late"), b.log.count("connection lost"); lines != 1 || lost != 0 {
+		if lines, lost := b.log.Count("more than 3 s late"), b.log.Count("connection lost"); lines != 1 || lost != 0 {
 			t.Errorf("%d log lines and %d lost connections, want 1 and none", lines, lost)
 		}
 	})

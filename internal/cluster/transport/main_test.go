@@ -1,14 +1,12 @@
 package transport
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"os"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -17,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 func TestMain(m *testing.M) {
@@ -81,30 +80,6 @@ func (r *recorder) await(t testing.TB, what string) event {
 			t.Fatalf("timed out waiting for %q", what)
 		}
 	}
-}
-
-// lines is a log buffer that is safe for concurrent use.
-type lines struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-func (l *lines) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.buf.Write(b)
-}
-
-func (l *lines) count(text string) int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return strings.Count(l.buf.String(), text)
-}
-
-func (l *lines) text() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.buf.String()
 }
 
 // testNetwork is a test's network: loopback TCP, or pipes in a synctest bubble.
@@ -279,7 +254,7 @@ type testNode struct {
 	listener  *Listener
 	transport *Transport
 	config    Config
-	log       *lines
+	log       *logtest.Buffer
 }
 
 var testCluster = [16]byte{1, 2, 3}
@@ -296,7 +271,7 @@ func (w *testNetwork) newNode(t testing.TB, id NodeID, address string) *testNode
 
 func (w *testNetwork) newTLSNode(t testing.TB, id NodeID, address string, secure *TLS) *testNode {
 	t.Helper()
-	n := &testNode{recorder: newRecorder(), id: id, tls: secure, log: &lines{}}
+	n := &testNode{recorder: newRecorder(), id: id, tls: secure, log: &logtest.Buffer{}}
 	l, at := w.listen(t, id, address)
 	n.address = at
 	logger := slog.New(slog.NewTextHandler(n.log, &slog.HandlerOptions{Level: slog.LevelDebug}))

@@ -44,7 +44,7 @@ func wantConnected(t *testing.T, want bool, a, b member) {
 	t.Helper()
 	settle()
 	if got := a.transport.Connected(b.id) && b.transport.Connected(a.id); got != want {
-		t.Fatalf("nodes %d and %d connected = %v, want %v:\n%s\n%s", a.id, b.id, got, want, a.log.text(), b.log.text())
+		t.Fatalf("nodes %d and %d connected = %v, want %v:\n%s\n%s", a.id, b.id, got, want, a.log.String(), b.log.String())
 	}
 }
 
@@ -57,7 +57,7 @@ func (m member) wantExpelled(t *testing.T, want error) {
 	default:
 	}
 	if !errors.Is(got, want) {
-		t.Fatalf("node %d was expelled with %v, want %v:\n%s", m.id, got, want, m.log.text())
+		t.Fatalf("node %d was expelled with %v, want %v:\n%s", m.id, got, want, m.log.String())
 	}
 }
 
@@ -133,8 +133,8 @@ func TestNewerDiskReplacesOlder(t *testing.T) {
 			back := w.newMember(t, 2, "fresh", founder(1, peerAddress))
 			back.join()
 			back.wantExpelled(t, want)
-			if back.transport.Connected(1) || want == nil && back.log.count("has replaced") == 0 {
-				t.Errorf("the retired disk is connected, or has not logged why it is not:\n%s", back.log.text())
+			if back.transport.Connected(1) || want == nil && back.log.Count("has replaced") == 0 {
+				t.Errorf("the retired disk is connected, or has not logged why it is not:\n%s", back.log.String())
 			}
 			closeAll(back.testNode)
 		}

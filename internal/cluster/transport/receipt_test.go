@@ -62,7 +62,7 @@ func TestStalledDataConnectionIsReplaced(t *testing.T) {
 			t.Errorf("got message %d, want 2", got)
 		}
 		time.Sleep(20 * time.Second)
-		if n, lines := a.transport.StalledConnections(), a.log.count("is stalled"); n != 1 || lines != 1 {
+		if n, lines := a.transport.StalledConnections(), a.log.Count("is stalled"); n != 1 || lines != 1 {
 			t.Errorf("%d stalled connections and %d log lines, want one of each", n, lines)
 		}
 	})

@@ -61,7 +61,7 @@ func TestSourceAddressIsUsedOnlyForThePeerWithAStaleName(t *testing.T) {
 				defer closeAll(a, b)
 				settle()
 				if connected, stale := a.transport.Connected(2), a.transport.NameMayBeStale(2); connected != c.want || stale != c.want {
-					t.Errorf("connected = %t and stale = %t, want both %t:\n%s", connected, stale, c.want, a.log.text())
+					t.Errorf("connected = %t and stale = %t, want both %t:\n%s", connected, stale, c.want, a.log.String())
 				}
 			})
 		})

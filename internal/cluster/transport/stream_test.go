@@ -76,8 +76,8 @@ func TestStreamCarriesBytesBesideRaft(t *testing.T) {
 			nc, sent := s.open(), bytes.Repeat([]byte("0123456789"), 30_000)
 			go nc.Write(append([]byte{0}, sent...))
 			<-time.After(time.Minute) // the stream is blocked, and outlives its handshake timeout
-			if s.a.transport.Notify(2, 1, nil); s.b.await(s, "notified").kind != 1 || s.a.log.count("connection lost") > 0 {
-				s.Errorf("a blocked stream has disturbed the other connections:\n%s", s.a.log.text())
+			if s.a.transport.Notify(2, 1, nil); s.b.await(s, "notified").kind != 1 || s.a.log.Count("connection lost") > 0 {
+				s.Errorf("a blocked stream has disturbed the other connections:\n%s", s.a.log.String())
 			}
 			got := make([]byte, len("head")+len(sent))
 			if _, err := io.ReadFull(nc, got); err != nil || string(got) != "head"+string(sent) {
@@ -166,7 +166,7 @@ func TestStreamsDoNotHurryRotation(t *testing.T) {
 		start := time.Now()
 		s.b.tls.SetKeys(s.Context(), keysOf("b"))
 		if took := time.Since(start); took != 4*revokePause || s.b.count()["down"] > 0 {
-			s.Errorf("rotation took %v, want a full pause for each of 4 connections:\n%s", took, s.b.log.text())
+			s.Errorf("rotation took %v, want a full pause for each of 4 connections:\n%s", took, s.b.log.String())
 		}
 		s.wantOpen(0)
 	})

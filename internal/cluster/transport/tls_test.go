@@ -17,6 +17,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/security/clustersecret"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 // useTLS is the environment variable that makes test nodes, also in a child process, require TLS.
@@ -158,8 +159,8 @@ func TestMismatchedTLSSettingsAreExplained(t *testing.T) {
 			if mismatch := a.transport.TLSMismatch(2); mismatch == nil || !strings.Contains(mismatch.Error(), c.dialerSays) {
 				t.Errorf("%v: TLSMismatch = %v", c, mismatch)
 			}
-			if len(a.events)+len(b.events) > 0 || a.log.count(c.dialerSays) != 1 || b.log.count(c.acceptorSays) != 1 {
-				t.Errorf("%v: %d events, logs:\n%s%s", c, len(a.events)+len(b.events), a.log.text(), b.log.text())
+			if len(a.events)+len(b.events) > 0 || a.log.Count(c.dialerSays) != 1 || b.log.Count(c.acceptorSays) != 1 {
+				t.Errorf("%v: %d events, logs:\n%s%s", c, len(a.events)+len(b.events), a.log.String(), b.log.String())
 			}
 		})
 	}
@@ -174,15 +175,15 @@ func TestRotationReplacesConnectionsWithoutDown(t *testing.T) {
 		a.await(t, "up")
 		b.await(t, "up")
 		for _, round := range []string{"ab", "ba", "b"} {
-			if lost := a.log.count("connection lost"); lost > 0 {
+			if lost := a.log.Count("connection lost"); lost > 0 {
 				t.Errorf("%d connections lost before a secret was removed", lost)
 			}
 			a.tls.SetKeys(t.Context(), keysOf(round))
 			b.tls.SetKeys(t.Context(), keysOf(round))
 		}
 		time.Sleep(time.Second)
-		if n := a.log.count(errSecretRemoved.Error()); n != 4 || a.count()["down"]+b.count()["down"] > 0 || !a.transport.Connected(2) {
-			t.Errorf("want 4 connections replaced one by one, got log:\n%s", a.log.text())
+		if n := a.log.Count(errSecretRemoved.Error()); n != 4 || a.count()["down"]+b.count()["down"] > 0 || !a.transport.Connected(2) {
+			t.Errorf("want 4 connections replaced one by one, got log:\n%s", a.log.String())
 		}
 	})
 }
@@ -198,7 +199,7 @@ func TestRemovedSecretEndsConnections(t *testing.T) {
 		a.tls.SetKeys(t.Context(), keysOf("b"))
 		synctest.Wait()
 		if a.count()["down"] != 1 {
-			t.Errorf("the peer is not down; log:\n%s", a.log.text())
+			t.Errorf("the peer is not down; log:\n%s", a.log.String())
 		}
 		time.Sleep(2 * time.Second)
 		if a.transport.Connected(2) || b.transport.Connected(1) {
@@ -242,15 +243,15 @@ func TestSilentConnectionsDoNotCloseTLSHandshake(t *testing.T) {
 func TestTLSHidesMessages(t *testing.T) {
 	t.Setenv(useTLS, "1")
 	synctest.Test(t, func(t *testing.T) {
-		var wire lines
+		var wire logtest.Buffer
 		a, b := shapedPair(t, func(nc net.Conn, b []byte) (int, error) {
 			wire.Write(b)
 			return nc.Write(b)
 		})
 		defer closeAll(a, b)
 		a.transport.Send(1, []*pb.Message{appOf(1, 2, 1, []byte("card number"))})
-		if got := b.await(t, "message").m.GetEntries()[0].GetData(); string(got) != "card number" || wire.count("card number")+wire.count(magic) > 0 {
-			t.Errorf("received %q, and the wire had %q", got, wire.text())
+		if got := b.await(t, "message").m.GetEntries()[0].GetData(); string(got) != "card number" || wire.Count("card number")+wire.Count(magic) > 0 {
+			t.Errorf("received %q, and the wire had %q", got, wire.String())
 		}
 	})
 }

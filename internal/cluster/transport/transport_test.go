@@ -110,9 +110,9 @@ func TestDownWhenTheProcessEnds(t *testing.T) {
 // have to wait for a timeout.
 func wantDownByClose(t *testing.T, n *testNode) {
 	t.Helper()
-	timeouts := n.log.count(errIdleTimeout.Error()) + n.log.count(errWriteTimeout.Error())
-	if timeouts > 0 || n.log.count("peer connection lost") == 0 {
-		t.Errorf("want connections lost without a timeout, got log:\n%s", n.log.text())
+	timeouts := n.log.Count(errIdleTimeout.Error()) + n.log.Count(errWriteTimeout.Error())
+	if timeouts > 0 || n.log.Count("peer connection lost") == 0 {
+		t.Errorf("want connections lost without a timeout, got log:\n%s", n.log.String())
 	}
 }
 

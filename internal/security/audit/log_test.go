@@ -18,6 +18,7 @@ import (
 	"unicode"
 
 	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 var discard = slog.New(slog.DiscardHandler)
@@ -49,15 +50,6 @@ func wantActions(t *testing.T, text string, want ...string) {
 	}
 }
 
-func readFile(t *testing.T, path string) string {
-	t.Helper()
-	data, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(data)
-}
-
 // withFile runs a test in virtual time, with a Log on a file that has the given content, if any.
 func withFile(t *testing.T, content string, test func(t *testing.T, l *Log, path string)) {
 	synctest.Test(t, func(t *testing.T) {
@@ -79,7 +71,7 @@ func TestEventIsAppendedOnItsOwnLine(t *testing.T) {
 		l.Close()
 		want := `{"torn` + "\n" + `{"time":"2000-01-01T00:00:00.000Z","event":"denial","principal":"User:app","address":"127.0.0.1",` +
 			`"listener":"public","action":"Produce","operation":"WRITE","resource":"Topic:pay","result":"denied"}` + "\n"
-		if got := readFile(t, path); got != want {
+		if got := ostest.ReadText(t, path); got != want {
 			t.Errorf("file = %s, want %s", got, want)
 		}
 	})
@@ -90,7 +82,7 @@ func TestUserTextStaysText(t *testing.T) {
 		name := security.User("é\"}\n{\"event\":\"change\"}\r\x1b[2J\x7f\u009b\u202e\U000e0001")
 		l.Record(Event{Kind: Login, Principal: name, Resource: strings.Repeat("x", 1<<20), Result: "\xff"})
 		l.Close()
-		text := readFile(t, path)
+		text := ostest.ReadText(t, path)
 		if lines := parseLines(t, text); len(lines) != 1 || lines[0].Principal != name || len(text) > 2*textBytesMax ||
 			strings.ContainsFunc(strings.TrimSuffix(text, "\n"), func(r rune) bool { return !unicode.IsPrint(r) }) {
 			t.Errorf("file = %q", text)
@@ -115,14 +107,14 @@ func TestLogFollowsRotation(t *testing.T) {
 			rotate()
 			l.Record(Event{Action: action})
 			synctest.Wait()
-			wantActions(t, readFile(t, path), action)
+			wantActions(t, ostest.ReadText(t, path), action)
 		}
 		os.Truncate(path, 0)
 		os.Rename(path, path+".1")
 		os.Mkdir(path, 0o700)
 		l.Record(Event{Action: "cannot reopen"})
 		synctest.Wait()
-		wantActions(t, readFile(t, path+".1"), "cannot reopen")
+		wantActions(t, ostest.ReadText(t, path+".1"), "cannot reopen")
 	})
 }
 

@@ -29,10 +29,7 @@ import (
 func TestFetchEveryVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.TwoPartitions()
-		h := servertest.Start(t, request.Config{}, node)
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		h, c := servertest.Connect(t, request.Config{}, node)
 		for v := int16(4); v <= 17; v++ {
 			req := kafkatest.Fetch(v, 3, 3, 0)
 			unknown := kmsg.NewFetchRequestTopic()
@@ -62,10 +59,7 @@ func TestFetchEveryVersion(t *testing.T) {
 
 func TestFetchLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := servertest.Start(t, request.Config{FetchBytesMax: 161 * 3}, fakenode.TwoPartitions())
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		_, c := servertest.Connect(t, request.Config{FetchBytesMax: 161 * 3}, fakenode.TwoPartitions())
 		for _, x := range []struct {
 			total, partition int32
 			offset           int64
@@ -139,10 +133,7 @@ func TestFetchErrors(t *testing.T) {
 		node := fakenode.TwoPartitions()
 		p := node.At("t", 0)
 		p.SetStatus(func(s *partition.Status) { s.LogStart, s.HighWatermark, s.Term = 3, 6, 3 })
-		h := servertest.Start(t, request.Config{}, node)
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		h, c := servertest.Connect(t, request.Config{}, node)
 		ask := func(change func(*kmsg.FetchRequest)) string {
 			req := kafkatest.Fetch(15, 3)
 			req.MaxWaitMillis = 60_000
@@ -228,10 +219,7 @@ func TestLongPoll(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			node := fakenode.TwoPartitions()
-			h := servertest.Start(t, request.Config{}, node)
-			defer h.Stop()
-			c := h.Client()
-			defer c.Close()
+			_, c := servertest.Connect(t, request.Config{}, node)
 			req := kafkatest.Fetch(12, 9, 3)
 			if x.event == nil {
 				req.Topics[0].Partitions[0].FetchOffset = 8
@@ -342,10 +330,7 @@ func TestLongPollHoldsLittleMemory(t *testing.T) {
 func TestLongPollOfTheSamePartitionTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.TwoPartitions()
-		h := servertest.Start(t, request.Config{}, node)
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		_, c := servertest.Connect(t, request.Config{}, node)
 		req := kafkatest.Fetch(12, 9, 9)
 		req.Topics[0].Partitions[1].Partition = 0
 		b := kafkatest.Plain(1, "")
@@ -450,10 +435,7 @@ func TestOffsetsOutOfRangeAreConfirmed(t *testing.T) {
 func TestNewTermEndsAWaitingFetch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.TwoPartitions()
-		h := servertest.Start(t, request.Config{}, node)
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		_, c := servertest.Connect(t, request.Config{}, node)
 		req := kafkatest.Fetch(12, 9, 3)
 		req.MaxWaitMillis = 60_000
 		c.Send(req)

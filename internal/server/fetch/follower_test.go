@@ -103,10 +103,7 @@ func TestLeaderNamesPreferredReadReplica(t *testing.T) {
 			if x.change != nil {
 				x.change(node)
 			}
-			h := servertest.Start(t, x.config, node)
-			defer h.Stop()
-			c := h.Client()
-			defer c.Close()
+			_, c := servertest.Connect(t, x.config, node)
 			for version := int16(11); version <= 17; version++ {
 				req, began := kafkatest.Fetch(version, 6), time.Now()
 				req.Rack, req.MinBytes, req.MaxWaitMillis, req.SessionEpoch = x.rack, 1, 1000, 0
@@ -162,10 +159,7 @@ func TestFollowerServesOnlyWhatItCanVouchFor(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				node, req := following(), fetchFrom("a", 6)
 				x.change(node, req, &req.Topics[0].Partitions[0])
-				h := servertest.Start(t, request.Config{}, node)
-				defer h.Stop()
-				c := h.Client()
-				defer c.Close()
+				_, c := servertest.Connect(t, request.Config{}, node)
 				wantFetched(t, kafkatest.Ask[*kmsg.FetchResponse](c, req), x.want)
 			})
 		})
@@ -177,10 +171,7 @@ func TestFollowerServesOnlyWhatItCanVouchFor(t *testing.T) {
 func TestFollowerLongPollAndSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := following()
-		h := servertest.Start(t, request.Config{}, node)
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		_, c := servertest.Connect(t, request.Config{}, node)
 		var id, epoch int32
 		poll := func(req *kmsg.FetchRequest, want string, after time.Duration) {
 			t.Helper()

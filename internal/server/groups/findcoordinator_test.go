@@ -42,10 +42,7 @@ func TestFindCoordinatorHidesInternalErrors(t *testing.T) {
 	node := fakenode.New()
 	node.CreateErr = context.DeadlineExceeded
 	synctest.Test(t, func(t *testing.T) {
-		h := servertest.Start(t, request.Config{}, node)
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		_, c := servertest.Connect(t, request.Config{}, node)
 		if a := kafkatest.FindCoordinator(c, 4, "g"); a.ErrorCode != int16(errcode.CoordinatorNotAvailable) || *a.ErrorMessage != "timed out" {
 			t.Errorf("code %d with %q, want COORDINATOR_NOT_AVAILABLE with \"timed out\"", a.ErrorCode, *a.ErrorMessage)
 		}

@@ -36,10 +36,7 @@ func TestOffsetRequestsAreNotAmplified(t *testing.T) {
 // Large SyncGroup requests that are announced but never sent do not block other requests.
 func TestUnsentAssignmentsDoNotBlockRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := servertest.Start(t, request.Config{}, fakenode.TwoPartitions())
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
+		h, c := servertest.Connect(t, request.Config{}, fakenode.TwoPartitions())
 		head := kafkatest.Frame(kmsg.NewPtrSyncGroupRequest(), 1)[:wire.LengthSize+wire.PrefixSize]
 		binary.BigEndian.PutUint32(head, 5<<20)
 		for range 40 {

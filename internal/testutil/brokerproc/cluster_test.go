@@ -10,16 +10,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // echo starts an echo server and returns its address.
 func echo(t *testing.T) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = l.Close() })
+	l := ostest.Listen(t)
 	go func() {
 		for {
 			conn, err := l.Accept()
@@ -189,11 +187,7 @@ func TestMetricsSumSelectsByNameAndLabels(t *testing.T) {
 }
 
 func TestOwnerFindsDialingProcess(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
+	l := ostest.Listen(t)
 	mine, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)

@@ -45,6 +45,18 @@ func Start(t testing.TB, config server.Config, node *fakenode.Node) *Harness {
 	return h
 }
 
+// Connect starts a server on node, and opens a connection to it. The test's cleanup closes the
+// connection and then stops the server.
+func Connect(t testing.TB, config server.Config, node *fakenode.Node) (*Harness, *kafkatest.Client) {
+	t.Helper()
+	h := Start(t, config, node)
+	t.Cleanup(h.Stop)
+
+	c := h.Client()
+	t.Cleanup(c.Close)
+	return h, c
+}
+
 // StartOn is like Start but serves l. The caller dials l itself instead of using Client.
 func StartOn(t testing.TB, config server.Config, node *fakenode.Node, l net.Listener) *Harness {
 	t.Helper()

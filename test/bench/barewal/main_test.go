@@ -8,14 +8,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 // start runs a server until the test ends, and returns its address and its file.
@@ -56,11 +57,8 @@ func testMajority(t *testing.T, followers int) {
 	addr, file := start(t, cfg)
 	files = append(files, file)
 
-	client, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.DefaultProduceTopic("t"),
+	client := kafkatest.NewFranz(t, kgo.SeedBrokers(addr), kgo.DefaultProduceTopic("t"),
 		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))
-	if err != nil {
-		t.Fatal(err)
-	}
 	defer client.Close()
 	for round := range 3 {
 		var records []*kgo.Record
@@ -72,10 +70,7 @@ func testMajority(t *testing.T, followers int) {
 		}
 		copies := make([]int, len(records))
 		for _, file := range files {
-			stored, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
+			stored := ostest.Read(t, file)
 			for i, r := range records {
 				if bytes.Contains(stored, r.Value) {
 					copies[i]++
@@ -90,11 +85,7 @@ func testMajority(t *testing.T, followers int) {
 
 // The test above could pass because the followers are fast. This follower never responds.
 func TestCommitFailsWithoutAFollowersResponse(t *testing.T) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer listener.Close()
+	listener := ostest.Listen(t)
 	go func() {
 		if conn, err := listener.Accept(); err == nil {
 			_, _ = readFrame(conn, nil) // the leader reports a failure

@@ -18,6 +18,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 	"github.com/oncemq/oncemq/internal/tools/bench"
 )
 
@@ -40,15 +41,6 @@ func newDocs(t *testing.T) string {
 	return docs
 }
 
-func readPage(t *testing.T, docs, page string) string {
-	t.Helper()
-	text, err := os.ReadFile(filepath.Join(docs, page))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
-}
-
 // runWith returns the text of both pages after a run, and what the run printed.
 func runWith(t *testing.T, docs string, change func(*config), args ...string) (page, printed string, err error) {
 	t.Helper()
@@ -59,7 +51,7 @@ func runWith(t *testing.T, docs string, change func(*config), args ...string) (p
 	change(&cfg)
 	var out strings.Builder
 	err = run(t.Context(), cfg, &out)
-	return readPage(t, docs, evidencePage) + readPage(t, docs, designPage), out.String(), err
+	return ostest.ReadText(t, docs, evidencePage) + ostest.ReadText(t, docs, designPage), out.String(), err
 }
 
 func wantLines(t *testing.T, page string, lines ...string) {
@@ -81,7 +73,7 @@ func TestPagesMatchSavedResults(t *testing.T) {
 		t.Fatal(err)
 	}
 	for page := range pages {
-		if want, err := renderPage(docs, page, saved); err != nil || want != readPage(t, docs, page) {
+		if want, err := renderPage(docs, page, saved); err != nil || want != ostest.ReadText(t, docs, page) {
 			t.Errorf("%s is out of date (error %v): run go run ./test/bench/compare --only none", page, err)
 		}
 	}
@@ -140,7 +132,7 @@ func TestEveryRatioIsTheQuotientOfTheFiguresBesideIt(t *testing.T) {
 
 	for page := range pages {
 		checked, column := 0, -1
-		for line := range strings.Lines(readPage(t, "../../../docs", page)) {
+		for line := range strings.Lines(ostest.ReadText(t, "../../../docs", page)) {
 			cells := strings.Split(strings.TrimSuffix(line, " |\n"), " | ")
 			header := slices.IndexFunc(cells, func(text string) bool { return text == "Ratio" || strings.Contains(text, "÷") })
 			switch {

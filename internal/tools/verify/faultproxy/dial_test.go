@@ -7,14 +7,12 @@ import (
 	"io"
 	"net"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 func TestDialRelaysUntilAResponseMustBeDropped(t *testing.T) {
-	echo, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer echo.Close()
+	echo := ostest.Listen(t)
 	go func() {
 		if conn, err := echo.Accept(); err == nil {
 			_, _ = io.Copy(conn, conn)

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -357,10 +359,7 @@ func TestInvalidRatesAreRejected(t *testing.T) {
 // echo starts a server that responds to every frame with the same frame.
 func echo(t *testing.T) (addr string) {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := ostest.Listen(t)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -404,10 +403,7 @@ func TestSeedDeterminesFaults(t *testing.T) {
 }
 
 func TestUnreachableBrokerIsReported(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := ostest.Listen(t)
 	_ = l.Close()
 	p, err := Start(Options{Broker: l.Addr().String()})
 	if err != nil {
