@@ -48,9 +48,6 @@ var keyBugs = []replicaBug{
 	{"keys: a leader with older metadata undoes the settings", keyrulesDir + "state.go", []edit{
 		{" || revision < c.Revision", ""},
 	}, 200},
-	{"keys: a key expires by the time of the clock entry before it", keyrulesDir + "spans.go", []edit{
-		{"logTime-sp.clock-minute", "logTime-sp.clock"},
-	}, 200},
 	{"keys: learning ends an hour of log time too early", keyrulesDir + "learn.go", []edit{
 		{"return logTime - minute - ", "return logTime + 60*minute - "},
 	}, 200},

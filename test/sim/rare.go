@@ -15,4 +15,10 @@ var rareBugs = []testedBug{
 	{"keys: a batch is not decided again after an eviction", keyLeadFile, []edit{
 		{"case !evicted:", "case !evicted || true:"},
 	}, partitionDir + "TestFloodOfNewKeysEvictsOnlyOldOnes"},
+	{"keys: a key expires by the time of the clock entry before it", keyrulesDir + "spans.go", []edit{
+		{"logTime-sp.clock-minute", "logTime-sp.clock"},
+	}, "TestExpiryAndEvictionAgainstExactTimes"},
+	{"topic keys: a change of the settings keeps the intents", keyLeadFile, []edit{
+		{"k.replaceAsker()", ""},
+	}, partitionDir + "TestRoundEndsWithTheSettingsAndTheLeadership"},
 }

@@ -111,7 +111,4 @@ var topicKeyBugs = []replicaBug{
 	{"topic keys: a key counts as stored without min.insync.replicas", keyReplyFile, []edit{
 		{"case row.Offset < rp.progress.replicated:", "case true:"},
 	}, 500},
-	{"topic keys: a change of the settings keeps the intents", keyLeadFile, []edit{
-		{"k.replaceAsker()", ""},
-	}, 200},
 }
