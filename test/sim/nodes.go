@@ -54,9 +54,6 @@ var nodeBugs = []nodeBug{
 	{"nodes: retention of an unreplicated partition follows its node alone", overlay{
 		"internal/cluster/expiry/poll.go": append([]edit{{"if len(voters) == 1 {", "if false {"}}, ownSettingsOnly...),
 	}, "a record was deleted before it expired", 30},
-	{"nodes: retention ignores the settings of a node that is down", overlay{
-		"internal/cluster/expiry/poll.go": {{"vote.Static = settings.NotedExpiry(p.view.Settings(node))", "continue"}},
-	}, "a record was deleted before it expired", 30},
 	{"nodes: offsets expire by the coordinator's clock and settings", overlay{
 		"internal/cluster/expiry/poll.go": append([]edit{{"p.now(pl.electorate(p))", "p.now([]int32{p.self})"}}, ownSettingsOnly...),
 	}, "a committed offset is lost", 30},

@@ -21,4 +21,10 @@ var rareBugs = []testedBug{
 	{"topic keys: a change of the settings keeps the intents", keyLeadFile, []edit{
 		{"k.replaceAsker()", ""},
 	}, partitionDir + "TestRoundEndsWithTheSettingsAndTheLeadership"},
+	{"an idle partition does not save its log time", partitionDir + "producers.go", []edit{
+		{"sm.saveLogTime(now)", ""},
+	}, "TestIdleProducerExpiresAcrossRestarts"},
+	{"retention ignores the settings of a node that is down", "internal/cluster/expiry/poll.go", []edit{
+		{"vote.Static = settings.NotedExpiry(p.view.Settings(node))", "continue"},
+	}, "TestNodeThatIsDownStillObjectsToDeletion"},
 }

@@ -9,9 +9,6 @@ var yearsBugs = []yearsBug{
 	{nodeBug{"nodes: years: a segment ages only by log time", overlay{
 		partitionDir + "segmentage.go": {{"now.Sub(a.began) >= limit || ", ""}},
 	}, "a record outlasts its retention", 1}},
-	{nodeBug{"nodes: years: an idle partition does not save its log time", overlay{
-		partitionDir + "producers.go": {{"sm.saveLogTime(now)", ""}},
-	}, "something that should have expired is still there", 1}},
 	{nodeBug{"nodes: years: the metadata log has the segments of a partition", overlay{
 		"internal/cluster/datadir/groups.go": {{"metadataSegmentEntries = 512", "metadataSegmentEntries = 1 << 18"}},
 	}, "the work of a start grows with the cluster's history", 1}},
