@@ -282,10 +282,10 @@ func (s *drill) startStaleDirectory() {
 	}
 }
 
-// joinWithDefaults adds two nodes without the first node's log.retention.hours=-1, and later
-// corrects them. By their default, all records have expired.
+// joinWithDefaults adds two nodes whose log.retention.ms contradicts the first node's, and later
+// corrects them. By their setting, all records expire meanwhile.
 func (s *drill) joinWithDefaults() {
-	s.grow(defaultRetention)
+	s.grow(staticSettings{records: 2 * time.Second, offsets: keepAll.offsets})
 	pause(10 * time.Second)
 	for _, id := range nodes[1:] {
 		s.end(bySignal, id)

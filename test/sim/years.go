@@ -21,5 +21,5 @@ var yearsBugs = []yearsBug{
 }
 
 func (b yearsBug) find(ctx context.Context, _ config, tmp string) (string, error) {
-	return b.findWith(ctx, "^TestYears$", tmp, "-months", "8")
+	return b.findWith(ctx, "^TestYears$", tmp, "-months", "12")
 }
