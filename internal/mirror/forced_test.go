@@ -91,6 +91,25 @@ func TestRewindStopsAtTheLogStartOffset(t *testing.T) {
 	})
 }
 
+// An application resends its payments from that time on, so a later one would lose some.
+func TestForcedPromotionRemembersTheLastCheckpoint(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startDivergenceTest()
+		w.startCaughtUp(source, standby).stop()
+		last := *standby.status("pay").Checkpoint
+		w.pause(time.Minute)
+
+		_, err := w.promote(w.config(source, standby), mirror.Promotion{Force: true})
+		w.must(err)
+
+		promotions, err := standby.Promotions(t.Context(), "pay")
+		w.must(err)
+		if got := promotions["pay"].Checkpoint; got == nil || !got.Equal(last) {
+			t.Errorf("remembered checkpoint = %v, want %v", got, last)
+		}
+	})
+}
+
 func TestForcedPromotionKeepsCheckpointsThatItCannotRead(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startDivergenceTest()

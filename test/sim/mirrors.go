@@ -31,9 +31,6 @@ var mirrorBugs = []mirrorBug{
 	{mirrorEpisodes, drillBug{"moves under load", "mirror", nodeBug{"nodes: mirror: a mirrored batch need not start at the log end", overlay{
 		mirroredDecision: {{"if s.Header.BaseOffset != sm.next {", "if false {"}},
 	}, copyWrong, 5}}},
-	{mirrorEpisodes, drillBug{"source is down", "mirror", nodeBug{"nodes: mirror: retention applies before the promotion", overlay{
-		nodeDir + "settings.go": {{"if t.IsMirror() {", "if false {"}},
-	}, "a mirror lacks a record of the source", 5}}},
 	{mirrorEpisodes, drillBug{"moves under load", "keyed mirror", nodeBug{"nodes: mirror: a copied record adds no idempotency key", overlay{
 		mirroredKeys: {{"if b.Header.Control() ||", "if true ||"}},
 		comparison:   {uncomparedKeys},

@@ -27,4 +27,10 @@ var rareBugs = []testedBug{
 	{"retention ignores the settings of a node that is down", "internal/cluster/expiry/poll.go", []edit{
 		{"vote.Static = settings.NotedExpiry(p.view.Settings(node))", "continue"},
 	}, "TestNodeThatIsDownStillObjectsToDeletion"},
+	{"mirror: retention applies before the promotion", nodeDir + "settings.go", []edit{
+		{"if t.IsMirror() {", "if false {"},
+	}, "internal/cluster/expiry/TestMirrorHasNoRetention"},
+	{"takeover: a promoted topic remembers too late a checkpoint", "internal/mirror/promote.go", []edit{
+		{"report.checkpoints[t.name])", "max(report.checkpoints[t.name], p.cfg.Now().UnixMilli()))"},
+	}, "TestForcedPromotionRemembersTheLastCheckpoint"},
 }

@@ -32,9 +32,6 @@ var takeoverBugs = []mirrorBug{
 		mirroredKeys: {{"if b.Header.Control() ||", "if true ||"}},
 		comparison:   {uncomparedKeys},
 	}, "a payment is stored twice", 10}}},
-	{takeoverCutovers, drillBug{"forced", anySeed, nodeBug{"nodes: takeover: a promoted topic remembers too late a checkpoint", overlay{
-		"internal/mirror/promote.go": {{"report.checkpoints[t.name])", "max(report.checkpoints[t.name], p.cfg.Now().UnixMilli()))"}},
-	}, paymentLost, 50}}},
 	{takeoverCutovers, drillBug{"planned with forgotten producers", anySeed, nodeBug{"nodes: takeover: the source accepts writes after a handover", overlay{
 		"internal/cluster/node/settings.go": {{"s.HandedOverTo = t.HandedOverTo()", ""}},
 	}, "the old cluster has acknowledged a payment that the new one lacks", 20}}},

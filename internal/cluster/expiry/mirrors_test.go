@@ -65,6 +65,21 @@ func (s standby) wantAfter(d time.Duration, offsets ...batch.Offset) {
 	nodetest.CheckStored(s.T, s.Node(1), s.topic, offsets...)
 }
 
+// A mirror follows its source's log start, whatever limits it has copied.
+func TestMirrorHasNoRetention(t *testing.T) {
+	t.Parallel()
+	for name, limit := range map[string]string{"retention.bytes": "0", "retention.ms": "1000"} {
+		t.Run(name, func(t *testing.T) {
+			runStandby(t, 1, map[string]string{name: limit, "segment.ms": "1000"}, func(_ *testing.T, s standby) {
+				s.put(0, []byte("older"))
+				s.wantAfter(10*time.Second, 0)
+				s.put(1, []byte("newer"))
+				s.wantAfter(10*time.Second, 0, 1)
+			})
+		})
+	}
+}
+
 func TestPromotionPausesRetention(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
