@@ -299,8 +299,7 @@ func (c *checker) recordMayExpire(t *incarnation, ack *op, retention []span, fro
 
 // mayExpire reports whether something written at timestamp may have expired by a node's clock at some
 // time in a period. An inherited retention in one layer defers to the next layer. The built-in
-// default expires nothing, because a node has it only in runs in which a present or former node
-// contradicts it.
+// default expires nothing.
 func (c *checker) mayExpire(id nodeID, timestamp, from, until time.Duration, layers ...[]span) bool {
 	return len(layers) > 0 && slices.ContainsFunc(layers[0], func(s span) bool {
 		from, until := max(from, s.from), min(until, s.until)

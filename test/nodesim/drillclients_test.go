@@ -16,8 +16,8 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
-// writer is an idempotent producer for one partition. All its records are older than the default
-// retention, and have their own key unless key is set.
+// writer is an idempotent producer for one partition. All its records are backdated by oldAge,
+// and have their own key unless key is set.
 type writer struct {
 	*drillTopic
 	partition int32

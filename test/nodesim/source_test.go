@@ -136,8 +136,8 @@ func (s *source) writeBatch(t *sourceTopic, l *sourceLog, transactional bool) {
 	l.append(txn, records...)
 }
 
-// newContent returns a record that is older than the default retention. It may be a duplicate, which
-// Kafka stores. In a compacted topic it may replace or delete an earlier one.
+// newContent returns a record that is backdated by oldAge. It may be a duplicate, which Kafka
+// stores. In a compacted topic it may replace or delete an earlier one.
 func (s *source) newContent(t *sourceTopic, l *sourceLog) content {
 	value := s.cluster.serial.Add(1)
 	c := content{value: value, key: fmt.Sprint(value), timestamp: s.cluster.began.Add(-oldAge).UnixMilli() + value}
