@@ -22,9 +22,6 @@ import (
 )
 
 const (
-	connectionsMax = 8
-	connectTimeout = 10 * time.Second
-
 	// transactionTimeout limits a transaction, and resendTimeout one that may change millions of
 	// rows.
 	transactionTimeout = 30 * time.Second
@@ -42,23 +39,7 @@ type Store struct {
 // Open returns a Store that has not connected yet, and that the caller must close. url is a
 // PostgreSQL connection string, which the PG* variables complete. No error quotes it.
 func Open(url string, table Table) (*Store, error) {
-	config, err := parseURL(url)
-	if err != nil {
-		return nil, err
-	}
-
-	config.MaxConns = connectionsMax
-	conn := config.ConnConfig
-	conn.DefaultQueryExecMode = pgx.QueryExecModeExec // PgBouncer would lose prepared statements
-	conn.RuntimeParams["client_encoding"] = "UTF8"
-	if conn.RuntimeParams["application_name"] == "" {
-		conn.RuntimeParams["application_name"] = "oncemq-outbox"
-	}
-	if conn.ConnectTimeout == 0 {
-		conn.ConnectTimeout = connectTimeout
-	}
-
-	pool, err := pgxpool.NewWithConfig(context.Background(), config)
+	pool, err := openPool(url)
 	if err != nil {
 		return nil, err
 	}
