@@ -22,6 +22,9 @@ type Promotion struct {
 	// Forced means that records which the source acknowledged after the checkpoint may be missing. It is
 	// null if the topic does not remember that, and then it has no checkpoint either.
 	Forced *bool `json:"forced"`
+	// KeysComplete means that the topic had the idempotency keys of its records, so that it drops their
+	// resends. It is null if the topic does not remember that.
+	KeysComplete *bool `json:"keys_complete"`
 }
 
 // Promotions returns the promoted topics that the client may describe, by name, or only the one named
@@ -53,6 +56,7 @@ func newPromotion(p adminapi.Promotion) *Promotion {
 		SourceTopicID:   FormatTopicID(p.Source.Topic),
 		Time:            time.UnixMilli(p.Time).UTC(),
 		Forced:          p.Forced,
+		KeysComplete:    p.KeysComplete,
 	}
 	if p.Checkpoint > 0 {
 		described.Checkpoint = new(time.UnixMilli(p.Checkpoint).UTC())

@@ -60,8 +60,10 @@ func TestPromotedTopicsRememberTheirFirstPromotion(t *testing.T) {
 	// The second call repeats the first with more topics, and the third has no details.
 	began := time.Now().UnixMilli()
 	err := errors.Join(
-		m.promote(&adminapi.MirrorPromotion{Checkpoints: []int64{1000}}, m.topic),
-		m.promote(&adminapi.MirrorPromotion{Forced: true, Checkpoints: []int64{2000, 3000, 0}}, m.topic, n.topic, o.topic),
+		m.promote(&adminapi.MirrorPromotion{Checkpoints: []int64{1000}, KeysComplete: []*bool{new(false)}}, m.topic),
+		m.promote(&adminapi.MirrorPromotion{
+			Forced: true, Checkpoints: []int64{2000, 3000, 0}, KeysComplete: []*bool{new(true), new(true), nil},
+		}, m.topic, n.topic, o.topic),
 		m.promote(nil, n.topic, p.topic),
 	)
 	if err != nil {
@@ -79,8 +81,8 @@ func TestPromotedTopicsRememberTheirFirstPromotion(t *testing.T) {
 
 	source := newMirror(nil).Source
 	want := []adminapi.Promotion{
-		{Topic: "m", Source: source, Checkpoint: 1000, Forced: new(false)},
-		{Topic: "n", Source: source, Checkpoint: 3000, Forced: new(true)},
+		{Topic: "m", Source: source, Checkpoint: 1000, Forced: new(false), KeysComplete: new(false)},
+		{Topic: "n", Source: source, Checkpoint: 3000, Forced: new(true), KeysComplete: new(true)},
 		{Topic: "o", Source: source, Forced: new(true)},
 		{Topic: "p", Source: source},
 	}
@@ -118,6 +120,10 @@ func TestInvalidPromotionChangesNothing(t *testing.T) {
 		if err := m.promote(&adminapi.MirrorPromotion{Checkpoints: checkpoints}, m.topic); !errors.Is(err, kerr.InvalidRequest) {
 			t.Errorf("checkpoints %v: %v, want INVALID_REQUEST", checkpoints, err)
 		}
+	}
+	tooMany := &adminapi.MirrorPromotion{Checkpoints: []int64{1}, KeysComplete: []*bool{nil, nil}}
+	if err := m.promote(tooMany, m.topic); !errors.Is(err, kerr.InvalidRequest) {
+		t.Errorf("keys_complete for two topics: %v, want INVALID_REQUEST", err)
 	}
 	unseal := adminapi.MirrorChange{Topics: [][16]byte{m.topic}, State: adminapi.MirrorCopying, Promotion: &adminapi.MirrorPromotion{Checkpoints: []int64{1}}}
 	if _, err := callAdmin(m, adminapi.SetMirrorState, unseal); !errors.Is(err, kerr.InvalidRequest) {

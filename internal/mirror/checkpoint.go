@@ -32,6 +32,7 @@ type checkpointer struct {
 
 	differences []difference.Difference // those that the latest comparison has left
 	compared    bool                    // there has been a comparison
+	keysFailed  bool                    // the latest one could not compare all idempotency keys
 	losses      losses                  // of the current attempt; nil if it has compared none
 	others      otherMirrors
 	unsettled   *completed // see settle

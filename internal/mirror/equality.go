@@ -39,7 +39,7 @@ func (o onlyProducing) Unwrap() error { return o.error }
 // compare returns an error unless the source is idle and a checkpoint would find nothing to copy, and
 // otherwise the differences that the operator accepts. It reads in the order of a checkpoint, and
 // prefers an obstacle to a reason to wait.
-func (p *promoter) compare(ctx context.Context, s *survey) (accepted []adminapi.Difference, _ error) {
+func (p *promoter) compare(ctx context.Context, s *survey) (accepted []difference.Difference, _ error) {
 	reasons := compareTopics(s)
 	if i := slices.IndexFunc(reasons, isObstacle); i >= 0 {
 		return nil, reasons[i]
@@ -97,7 +97,7 @@ func storedSettings(s *survey, stored map[topicPartition]storedCheckpoint, known
 //
 // A difference that only an operator can resolve is an obstacle once it has outlasted two
 // intervals. The copier may know better: it deletes an ACL if it has seen the source lose it.
-func (p *promoter) judge(c comparison) (accepted []adminapi.Difference, reasons []error) {
+func (p *promoter) judge(c comparison) (accepted []difference.Difference, reasons []error) {
 	now := p.cfg.Now()
 	firstSeen := make(map[adminapi.Difference]time.Time)
 
@@ -105,7 +105,7 @@ func (p *promoter) judge(c comparison) (accepted []adminapi.Difference, reasons 
 		firstSeen[d.Difference] = cmp.Or(p.firstSeen[d.Difference], now)
 		switch {
 		case slices.Contains(p.Accept, d.Kind):
-			accepted = append(accepted, d.Difference)
+			accepted = append(accepted, d)
 		case d.Resolve == nil && now.Sub(firstSeen[d.Difference]) > 2*p.cfg.Interval:
 			reasons = append(reasons, obstacle{DiffersError{d.Difference}})
 		default:
@@ -118,7 +118,7 @@ func (p *promoter) judge(c comparison) (accepted []adminapi.Difference, reasons 
 	optional := slices.DeleteFunc(slices.Clone(p.Accept), func(kind adminapi.DifferenceKind) bool { return kind == adminapi.RecordsDiffer })
 	for _, kind := range optional {
 		if err := c.errs[kind]; err != nil {
-			accepted = append(accepted, adminapi.Difference{Kind: kind, Text: "not compared: " + err.Error()})
+			accepted = append(accepted, difference.New(kind, "", "not compared: %v", err))
 		}
 	}
 	return accepted, append(reasons, c.err(optional...))

@@ -51,11 +51,16 @@ type resendKeys struct {
 	err   error
 }
 
+// hasKeys reports whether a mirror is known to have idempotency keys.
+func (s *inspection) hasKeys(topic string) bool {
+	return settings.TopicKeys(s.configs[topic].Value).By != settings.KeyByNone
+}
+
 // readKeys asks the available partitions that have idempotency keys. It must follow readTopics.
 func (s *inspection) readKeys(ctx context.Context, c *cluster) {
 	from := make(map[topicPartition]batch.Offset)
 	for _, at := range partitionsOfTopics(s.topics) {
-		if s.logs.ends.Known(at) != nil && settings.TopicKeys(s.configs[at.Topic].Value).By != settings.KeyByNone {
+		if s.logs.ends.Known(at) != nil && s.hasKeys(at.Topic) {
 			from[at] = 0
 		}
 	}
@@ -104,13 +109,19 @@ func (s *inspection) resendStarts() map[string]int64 {
 func (r *Report) addForgottenKeys(state inspection) {
 	for _, at := range partitionsOfTopics(state.topics) {
 		switch got := state.keys[at]; {
-		case got.coverage != nil && state.storedErr == nil && got.lacksSome(state.stored[at].offset):
+		case state.forgotKeys(at):
 			r.differ(adminapi.KeysDiffer, "mirror %s no longer has all idempotency keys since a minute before its checkpoint, for example "+
 				"because they have expired or were evicted: a resend may store records twice", at.Topic)
 		case got.err != nil:
 			r.warn("mirror %s may have forgotten idempotency keys since its checkpoint: %v", at.Topic, adminclient.Simplify(got.err))
 		}
 	}
+}
+
+// forgotKeys reports whether a partition is known to lack keys which a resend needs.
+func (s *inspection) forgotKeys(at topicPartition) bool {
+	got := s.keys[at]
+	return got.coverage != nil && s.storedErr == nil && got.lacksSome(s.stored[at].offset)
 }
 
 // lacksSome reports whether a resend may repeat a record whose key is missing. Producers can set
@@ -122,4 +133,50 @@ func (k resendKeys) lacksSome(checkpoint batch.Offset) bool {
 	removed := c.Floor > 0 && (c.Expired || c.Full)
 	byOffset := c.Floor > max(checkpoint, c.LogStart) || removed && c.Floor >= checkpoint
 	return byTime || byOffset
+}
+
+func isAboutKeys(d adminapi.Difference) bool { return d.Kind == adminapi.KeysDiffer }
+
+// judgeStoredKeys decides for a forced promotion whether the keys of each mirror are complete. It must
+// follow addCheckpoints.
+func (r *Report) judgeStoredKeys(state inspection) {
+	for _, t := range state.topics {
+		// Only a checkpoint that has a time proves that a comparison of keys has succeeded.
+		lacking := false
+		known := r.checkpoints[t.name] > 0
+
+		for _, at := range t.partitions() {
+			s, got := state.stored[at], state.keys[at]
+			lacking = lacking || slices.ContainsFunc(s.Differences, isAboutKeys) || state.forgotKeys(at)
+
+			// A deleted topic is no longer compared. A source that is itself a mirror may lack keys
+			// without listing that.
+			listsAll := s.Compared && s.Omitted == 0 && !s.Deleted && s.Read == 0
+			known = known && listsAll && got.coverage != nil && got.err == nil
+		}
+
+		if lacking || known {
+			r.keysComplete[t.name] = new(!lacking)
+		}
+	}
+}
+
+// addAccepted lists the differences that a planned promotion has accepted, and decides from them whether
+// the keys of each mirror are complete.
+func (r *Report) addAccepted(state inspection, accepted []difference.Difference) {
+	lacking := make(map[string]bool)
+	for _, d := range accepted {
+		r.Differences = append(r.Differences, d.Difference)
+		if isAboutKeys(d.Difference) {
+			lacking[d.Topic] = true
+		}
+	}
+
+	// A difference without a topic stands for a comparison that has failed.
+	for _, t := range state.topics {
+		known := !lacking[""] && !t.deleted && state.hasKeys(t.name)
+		if lacking[t.name] || known {
+			r.keysComplete[t.name] = new(!lacking[t.name])
+		}
+	}
 }

@@ -245,6 +245,7 @@ func TestForcedPromotionListsKeysThatWentAfterTheCheckpoint(t *testing.T) {
 				standby.wantDifferences("pay")
 
 				wantText(t, "differences", fmt.Sprint(w.force(standby).Differences), "keys: mirror pay no longer has all idempotency keys")
+				standby.wantKeysComplete("pay", "false")
 			})
 		})
 	}

@@ -205,7 +205,7 @@ func (p *promoter) compareSealed(ctx context.Context, s *survey) (Report, error)
 	if lacksOwnRights(s, state.stored) {
 		report.warn(revokedWarning)
 	}
-	report.Differences = append(report.Differences, accepted...)
+	report.addAccepted(state, accepted)
 	if err := p.warnOfRepeats(ctx, state, &report); err != nil {
 		return Report{}, err
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
@@ -114,16 +116,25 @@ func (p *promoter) run(ctx context.Context, seal func(context.Context) ([]*topic
 	return report, nil
 }
 
-// promote takes the last step, in which the topics remember their checkpoints.
+// promote takes the last step, in which the topics remember their checkpoints, and whether their
+// idempotency keys are complete.
 func (p *promoter) promote(ctx context.Context, topics []*topic, report *Report) error {
 	for page := range slices.Chunk(topics, adminapi.MirrorChangeTopicsMax) {
 		change := changeOf(page, adminapi.MirrorPromoted)
 		change.Promotion = &adminapi.MirrorPromotion{Forced: p.Force}
 		for _, t := range page {
 			change.Promotion.Checkpoints = append(change.Promotion.Checkpoints, report.checkpoints[t.name])
+			change.Promotion.KeysComplete = append(change.Promotion.KeysComplete, report.keysComplete[t.name])
 		}
 
-		if _, err := call(ctx, p.destination, adminapi.SetMirrorState, change); err != nil {
+		// A node rejects an argument that it does not know, and a failover cannot wait for an upgrade.
+		_, err := call(ctx, p.destination, adminapi.SetMirrorState, change)
+		if rejectedWith(err, kerr.InvalidRequest) {
+			report.warn("a node of the destination is too old to let the topics remember whether their idempotency keys are complete")
+			change.Promotion.KeysComplete = nil
+			_, err = call(ctx, p.destination, adminapi.SetMirrorState, change)
+		}
+		if err != nil {
 			return p.destination.failed("promote the mirrors on", err)
 		}
 	}

@@ -3,6 +3,7 @@ package mirror
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -80,6 +81,9 @@ func (c *checkpointer) record(ctx context.Context, done *completed, fault error)
 					next.Differences = differences
 					next.Omitted = 0
 				}
+				if c.compared && !t.deleted && (c.keysFailed || t.err != nil) {
+					next.Checkpoint = keepKeyDifferences(next.Checkpoint, stored[at].Checkpoint)
+				}
 			}
 
 			if !next.lacksTombstones() && t.mayLackTombstones(stored[at], p.sourceEnd, now) {
@@ -110,6 +114,17 @@ func (c *checkpointer) differencesOf(t *topic) (list []adminapi.Difference) {
 		}
 	}
 	return list
+}
+
+// keepKeyDifferences returns next with the differences in keys of the previous checkpoint. A source that
+// is failing cannot be compared, and the failover that follows must still know what the mirror lacks.
+func keepKeyDifferences(next, previous adminapi.Checkpoint) adminapi.Checkpoint {
+	kept := slices.DeleteFunc(slices.Clone(previous.Differences), func(d adminapi.Difference) bool {
+		return !isAboutKeys(d) || slices.Contains(next.Differences, d)
+	})
+	next.Differences = append(kept, next.Differences...)
+	next.Omitted = min(previous.Omitted, 1) // an omitted one may be about keys
+	return next
 }
 
 // isSuperseded reports whether another copier has stored a better checkpoint than done, or, without

@@ -36,6 +36,7 @@ type Report struct {
 	Resumed bool `json:"resumed,omitempty"`
 
 	checkpoints        map[string]int64 // of each topic, as in adminapi.MirrorPromotion
+	keysComplete       map[string]*bool // likewise
 	unknownCheckpoints bool
 }
 
@@ -59,13 +60,14 @@ type GroupBelowStart struct {
 // report describes mirrors from what the destination knows. It names what it could not find out, so
 // that a partition or a coordinator without a leader does not prevent a forced promotion.
 func (p *promoter) report(state inspection) Report {
-	r := Report{Groups: []string{}, Resumed: p.resumed, checkpoints: make(map[string]int64)}
+	r := Report{Groups: []string{}, Resumed: p.resumed, checkpoints: make(map[string]int64), keysComplete: make(map[string]*bool)}
 	r.addEnds(state)
 	r.addCheckpoints(state, p.cfg.Now())
 	if p.Force { // a planned promotion has compared everything itself
 		r.addStoredDifferences(state)
 		r.addLostRanges(state)
 		r.addForgottenKeys(state)
+		r.judgeStoredKeys(state)
 	}
 	r.addGroups(state)
 	r.addKeyWindows(state, p.cfg.Now())

@@ -12,6 +12,7 @@ import (
 // resolve lets the destination follow a cut's settings and rights if it trusts the source, and keeps
 // the differences that remain for the checkpoint. Its error holds the checkpoint back.
 func (c *checkpointer) resolve(ctx context.Context, k *cut) (trusted bool, _ error) {
+	c.keysFailed = k.comparison.errs[adminapi.KeysDiffer] != nil
 	found := k.comparison.differences
 	resolvable := slices.ContainsFunc(found, func(d difference.Difference) bool { return d.Resolve != nil })
 

@@ -50,7 +50,7 @@ var mirrorBugs = []mirrorBug{
 		"internal/server/request/mirror.go":   {{"topic.MirrorState() != adminapi.MirrorCopying", "!topic.IsMirror()"}},
 	}, "a mirror has another end than its promotion reported", 30}}},
 	{mirrorPromotions, drillBug{"planned and a leader is down", "mirror", nodeBug{"nodes: mirror: a planned promotion does not compare after sealing", overlay{
-		"internal/mirror/planned.go": {{"accepted, err := p.compare(ctx, s)", "accepted, err := []adminapi.Difference(nil), error(nil)"}},
+		"internal/mirror/planned.go": {{"accepted, err := p.compare(ctx, s)", "accepted, _ := p.judge(comparison{}); var err error"}},
 	}, "a planned promotion has left something behind", 100}}},
 }
 

@@ -10,9 +10,8 @@ func TestCommandsShowWhatPromotedTopicsRemember(test *testing.T) {
 	t := mirrorTest{test}
 	old := brokertest.Start(t, 1, smallInternalTopics)
 	from, to := " --from "+old.Addr(1), " -b "+brokertest.Start(t, 1, smallInternalTopics).Addr(1)
-	for _, topic := range []string{"a", "b"} {
-		t.want("topic create "+topic+" -b "+old.Addr(1), 0)
-	}
+	t.want("topic create a --idempotency-keys -b "+old.Addr(1), 0)
+	t.want("topic create b -b "+old.Addr(1), 0)
 	copier := t.startCopier(from + to)
 	t.await("mirror status"+to, 0, `\na .* ok\nb .* ok\n`, "!PROMOTED")
 
@@ -29,6 +28,7 @@ func TestCommandsShowWhatPromotedTopicsRemember(test *testing.T) {
 	t.want("mirror promote --force --yes"+to, 0, "promoted 1 topic")
 	t.want("mirror promote --force --yes"+to, exitFailure, planned, forced, "no mirror is selected; already promoted: 2 topics")
 	t.want("mirror status"+to, exitFailure, planned, forced, "no selected topic is a mirror")
-	t.want("topic describe b"+to, 0, `\npromoted at 20\S+Z \(forced\); last checkpoint: 20\S+Z\n`)
-	t.want("topic describe a --json"+to, 0, `"promotion":\{"source_cluster_id":"\S+","source_topic_id":"\S{22}","time":"20\S+","checkpoint":"20\S+","forced":false\}`)
+	t.want("topic describe b"+to, 0, `\npromoted at 20\S+Z \(forced\); last checkpoint: 20\S+Z\n`, "!keys at the promotion")
+	t.want("topic describe a"+to, 0, `\nidempotency keys at the promotion: complete\n`)
+	t.want("topic describe a --json"+to, 0, `"promotion":\{"source_cluster_id":"\S+","source_topic_id":"\S{22}","time":"20\S+","checkpoint":"20\S+","forced":false,"keys_complete":true\}`)
 }

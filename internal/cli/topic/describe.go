@@ -257,6 +257,14 @@ func printPromotion(out *bufio.Writer, p *adminclient.Promotion) {
 	}
 	_ = escape.Linef(out, "former mirror of cluster %s, topic ID %s", escape.Name(p.SourceClusterID), p.SourceTopicID)
 	_ = escape.Linef(out, "%s", p)
+
+	switch {
+	case p.KeysComplete == nil:
+	case *p.KeysComplete:
+		_ = escape.Linef(out, "idempotency keys at the promotion: complete")
+	default:
+		_ = escape.Linef(out, "idempotency keys at the promotion: incomplete, so a resend may store records twice")
+	}
 }
 
 // printCorruptReplicas prints a line for each corrupt replica of a partition.

@@ -7,16 +7,18 @@ import (
 )
 
 // Hidden settings hold what a promoted topic remembers. The change that ends the mirror sets them, and
-// nothing changes them afterward.
+// nothing changes them afterward. A node keeps and ignores one that it does not know, so they need no
+// cluster version.
 const (
-	promotedSourceNote     = "promoted:source"     // as mirrorSourceNote
-	promotedTimeNote       = "promoted:time"       // in Unix milliseconds
-	promotedCheckpointNote = "promoted:checkpoint" // in Unix milliseconds; absent if unknown
-	promotedForcedNote     = "promoted:forced"     // "true" or "false"; absent if unknown
+	promotedSourceNote     = "promoted:source"        // as mirrorSourceNote
+	promotedTimeNote       = "promoted:time"          // in Unix milliseconds
+	promotedCheckpointNote = "promoted:checkpoint"    // in Unix milliseconds; absent if unknown
+	promotedForcedNote     = "promoted:forced"        // "true" or "false"; absent if unknown
+	promotedKeysNote       = "promoted:keys-complete" // likewise
 )
 
 // PromotionChange returns the change that promotes a sealed mirror, which then remembers its source
-// and the Time, Checkpoint and Forced of p.
+// and the Time, Checkpoint, Forced and KeysComplete of p.
 func (t *Topic) PromotionChange(p adminapi.Promotion) Change {
 	change := t.MirrorChange(adminapi.MirrorPromoted)
 	change.Set = Settings{
@@ -29,6 +31,9 @@ func (t *Topic) PromotionChange(p adminapi.Promotion) Change {
 	}
 	if p.Forced != nil {
 		change.Set[promotedForcedNote] = strconv.FormatBool(*p.Forced)
+	}
+	if p.KeysComplete != nil {
+		change.Set[promotedKeysNote] = strconv.FormatBool(*p.KeysComplete)
 	}
 	return change
 }
@@ -46,6 +51,9 @@ func (t *Topic) Promotion() (p adminapi.Promotion, promoted bool) {
 	p.Checkpoint, _ = strconv.ParseInt(t.Settings[promotedCheckpointNote], 10, 64)
 	if forced, err := strconv.ParseBool(t.Settings[promotedForcedNote]); err == nil {
 		p.Forced = &forced
+	}
+	if complete, err := strconv.ParseBool(t.Settings[promotedKeysNote]); err == nil {
+		p.KeysComplete = &complete
 	}
 	return p, true
 }

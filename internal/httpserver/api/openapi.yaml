@@ -1502,13 +1502,14 @@ components:
     Promotion:
       type: object
       description: Present if the topic was a mirror, and remembers its promotion.
-      required: [source_cluster_id, source_topic_id, time, checkpoint, forced]
+      required: [source_cluster_id, source_topic_id, time, checkpoint, forced, keys_complete]
       properties:
         source_cluster_id: {type: string}
         source_topic_id: {type: string}
         time: {type: string, format: date-time, description: When the topic was promoted.}
         checkpoint: {type: string, format: date-time, nullable: true, description: "The topic had every record that the source had acknowledged by then. Null if a partition had no checkpoint, or if it is unknown."}
         forced: {type: boolean, nullable: true, description: "Whether records that the source acknowledged after the checkpoint may be missing. Null if the topic does not remember that."}
+        keys_complete: {type: boolean, nullable: true, description: "Whether the topic had the idempotency keys of its records, so that it drops their resends. Null if the topic does not remember that."}
     Partition:
       type: object
       required: [partition, leader, replicas, in_sync_replicas, begin_offset, end_offset, bytes, offline_replicas, corrupt_replicas]

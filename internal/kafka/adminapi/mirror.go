@@ -108,4 +108,7 @@ type MirrorPromotion struct {
 	// Checkpoints has a time for each of MirrorChange.Topics: that of its oldest checkpoint in Unix
 	// milliseconds, or 0 if a partition has none.
 	Checkpoints []int64 `json:"checkpoints"`
+	// KeysComplete is empty, or says for each of MirrorChange.Topics whether it has the idempotency keys
+	// of its records. An element is nil if that is unknown.
+	KeysComplete []*bool `json:"keys_complete,omitempty"`
 }

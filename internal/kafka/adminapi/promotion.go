@@ -17,6 +17,8 @@ type Promotion struct {
 	Checkpoint int64 `json:"checkpoint,omitempty"`
 	// Forced is nil if the topic does not remember it.
 	Forced *bool `json:"forced,omitempty"`
+	// KeysComplete is as in MirrorPromotion, and nil if the topic does not remember it.
+	KeysComplete *bool `json:"keys_complete,omitempty"`
 }
 
 // Planned reports whether the topic is known to have had all records of its source.

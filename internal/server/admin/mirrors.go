@@ -203,6 +203,8 @@ func checkMirrorChange(a adminapi.MirrorChange) error {
 	case p == nil:
 	case a.State != adminapi.MirrorPromoted || len(p.Checkpoints) != len(a.Topics):
 		return rejection{errcode.InvalidRequest, "a promotion needs the state promoted, and one checkpoint for each topic"}
+	case len(p.KeysComplete) > 0 && len(p.KeysComplete) != len(a.Topics):
+		return rejection{errcode.InvalidRequest, "keys_complete must be empty, or have one element for each topic"}
 	case slices.ContainsFunc(p.Checkpoints, func(at int64) bool { return at < 0 || at > checkpointMax }):
 		return rejection{errcode.InvalidRequest, "a checkpoint must be 0 or a time in Unix milliseconds"}
 	}
@@ -256,8 +258,12 @@ func (m mirrors) plan(t *metadata.Topic, a adminapi.MirrorChange) metadata.Chang
 	// Retention resumes by this time, so one wrong clock must not decide it.
 	p := adminapi.Promotion{Time: m.h.Node.ClusterTime().UnixMilli()}
 	if a.Promotion != nil {
+		i := slices.Index(a.Topics, t.ID)
 		p.Forced = &a.Promotion.Forced
-		p.Checkpoint = a.Promotion.Checkpoints[slices.Index(a.Topics, t.ID)]
+		p.Checkpoint = a.Promotion.Checkpoints[i]
+		if len(a.Promotion.KeysComplete) > 0 {
+			p.KeysComplete = a.Promotion.KeysComplete[i]
+		}
 	}
 	return t.PromotionChange(p)
 }
