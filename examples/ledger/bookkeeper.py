@@ -8,12 +8,21 @@ before it begins the next. So whichever is first books in order, and the other a
 import logging
 from contextlib import closing
 
-from common import TOPIC, Database, Payment, client_config, connect, parse_payment, set_up_process
+from common import (
+    TOPIC,
+    Database,
+    Payment,
+    client_config,
+    connect,
+    parse_payment,
+    set_up_process,
+    transaction,
+)
 from confluent_kafka import Consumer, KafkaException, Message
 
 
 def book(ledger: Database, payment: Payment) -> None:
-    with ledger.transaction():
+    with transaction(ledger):
         booking = ledger.execute(
             "INSERT INTO bookings (idempotency_key, customer, sequence, cents)"
             " VALUES (%s, %s, %s, %s) ON CONFLICT DO NOTHING", payment)
@@ -36,8 +45,9 @@ def set_aside(ledger: Database, record: Message, reason: str) -> None:
     """Keeps a record that can never be booked, so that it does not block its partition."""
     position = f"{record.topic()}/{record.partition()} @ {record.offset()}"
     logging.error("cannot book the record: %s: %s", position, reason)
-    ledger.execute("INSERT INTO unbooked_records VALUES (%s, %s, %s) ON CONFLICT DO NOTHING",
-                   [position, reason, record.value()])
+    with transaction(ledger):
+        ledger.execute("INSERT INTO unbooked_records VALUES (%s, %s, %s) ON CONFLICT DO NOTHING",
+                       [position, reason, record.value()])
 
 
 def main() -> None:

@@ -10,6 +10,9 @@ import os
 import re
 import signal
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from operator import methodcaller
 from typing import Any, NamedTuple
 from urllib.parse import SplitResult, urlsplit
 
@@ -32,10 +35,23 @@ class Payment(NamedTuple):
         return json.dumps(fields)
 
 
+def read_headers(record: Message) -> dict[str, bytes | None]:
+    """Returns the headers by their names in lower case. Call it only once for a record.
+
+    For a name that is not UTF-8, confluent-kafka returns a broken list, which crashes Python.
+    Python checks the result and raises SystemError instead, but not in a call that it has
+    optimized, and not in a second call. It never optimizes the check out of methodcaller.
+    """
+    try:
+        headers = methodcaller("headers")(record)
+    except (SystemError, UnicodeDecodeError) as error:
+        raise ValueError("the name of a header is not UTF-8") from error
+    return {name.lower(): value for name, value in headers or []}
+
+
 def parse_payment(record: Message) -> Payment:
     """Raises ValueError unless the database and the provider can take the record's payment."""
-    headers = {name.lower(): value for name, value in dict(record.headers() or []).items()}
-    key = headers.get("idempotency-key")
+    key = read_headers(record).get("idempotency-key")
     if not isinstance(key, bytes):
         raise ValueError("the record has no idempotency key")
 
@@ -65,13 +81,22 @@ def provider_url() -> SplitResult:
 
 
 def connect(name: str) -> Database:
-    database = psycopg.connect(setting(name), autocommit=True, connect_timeout=10)
-    # A process that is paused in a transaction must not keep the others waiting for its locks.
-    database.execute("SET idle_in_transaction_session_timeout = '10s'")
-    # A record is acknowledged after its commit, so a crash of the database must not undo that.
-    database.execute("SELECT set_config('synchronous_commit', 'on', false)"
-                     " WHERE current_setting('synchronous_commit') = 'off'")
-    return database
+    # Behind PgBouncer, each transaction can get another session, which lacks the prepared
+    # statements and the settings of the previous one.
+    return psycopg.connect(setting(name), autocommit=True, connect_timeout=10,
+                           prepare_threshold=None)
+
+
+@contextmanager
+def transaction(database: Database) -> Iterator[None]:
+    """Begins a transaction with the settings that every write needs."""
+    with database.transaction():
+        # A process that is paused must not keep the others waiting for its locks.
+        database.execute("SET LOCAL idle_in_transaction_session_timeout = '10s'")
+        # A record is acknowledged after its commit, so a crash of the database must not undo that.
+        database.execute("SELECT set_config('synchronous_commit', 'on', true)"
+                         " WHERE current_setting('synchronous_commit') = 'off'")
+        yield
 
 
 def client_config(config: dict[str, Any]) -> dict[str, Any]:

@@ -3,10 +3,13 @@
 import json
 import logging
 import os
+import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import psycopg
-from common import connect, provider_url, set_up_process
+from common import connect, provider_url, set_up_process, transaction
+
+database_lock = threading.Lock()  # the threads share a connection, and so its transaction
 
 
 def charge(key: str | None, body: bytes) -> int:
@@ -25,7 +28,8 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         try:
             body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-            status = charge(self.headers["Idempotency-Key"], body)
+            with database_lock, transaction(database):
+                status = charge(self.headers["Idempotency-Key"], body)
         except psycopg.Error:
             if database.closed:
                 logging.exception("lost the database")

@@ -6,7 +6,7 @@ import time
 import uuid
 
 import psycopg
-from common import TOPIC, Database, Payment, connect, set_up_process
+from common import TOPIC, Database, Payment, connect, set_up_process, transaction
 
 
 def save_payment(shop: Database, payment_id: str, customer: str, cents: int) -> None:
@@ -42,7 +42,7 @@ def main() -> None:
     while count_payments(shop) < count:
         payment_id = f"payment-{uuid.uuid4()}"  # a real shop gets it with the order
         customer = f"customer-{random.randrange(customers)}"
-        with shop.transaction():
+        with transaction(shop):
             save_payment(shop, payment_id, customer, random.randint(1, 9999))
             if random.random() < 0.1:  # the order fails after all, so nothing may be charged
                 raise psycopg.Rollback

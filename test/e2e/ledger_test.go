@@ -57,7 +57,8 @@ func TestLedgerDemo(t *testing.T) {
 	}
 }
 
-// The example passes mypy, and handles the records and the differences that the demo never causes.
+// The example passes mypy, works behind PgBouncer, and handles the records and the differences that the
+// demo never causes.
 func TestLedgerPrograms(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t)
@@ -69,13 +70,17 @@ func TestLedgerPrograms(t *testing.T) {
 	checkLedgerSetsBadRecordsAside(t, l)
 	checkProviderNeedsKey(t, l)
 	checkLedgerReportsDifferences(t, l)
+	l.mustRun(`COUNT=30 RATE=1000 python shop.py`)
 }
 
 func checkLedgerSetsBadRecordsAside(t *testing.T, l *ledger) {
 	// Without keys, the topic passes duplicates and conflicts on, as it does after its window.
 	l.mustRun(`oncemq topic alter payments --yes --config dedup.by=none`)
-	send := func(key, value string) {
+	send := func(key, value string, otherHeaders ...string) {
 		args := []string{"produce", "payments", "-k", "customer"}
+		for _, header := range otherHeaders {
+			args = append(args, "-H", header)
+		}
 		if key != "" {
 			args = append(args, "-H", "Idempotency-Key="+key)
 		}
@@ -86,7 +91,7 @@ func checkLedgerSetsBadRecordsAside(t *testing.T, l *ledger) {
 	send("first", first)
 	l.await(`psql -At $PROVIDER_DB -c 'SELECT count(*) FROM charges'`, "1\n")
 	send("first", first)
-	bad := [][2]string{
+	bad := [][]string{ // the key, the value, and other headers
 		{"first", `{"customer": "a", "sequence": 1, "cents": 999}`},
 		{"", first},
 		{"line\nbreak", first},
@@ -97,11 +102,17 @@ func checkLedgerSetsBadRecordsAside(t *testing.T, l *ledger) {
 		{"nul", `{"customer": "\u0000", "sequence": 1, "cents": 1}`},
 		{"overflow", `{"customer": "a", "sequence": 1, "cents": 2147483648}`},
 		{"fraction", `{"customer": "a", "sequence": 1, "cents": 1.5}`},
+		{"digits", `{"customer": "a", "sequence": 1, "cents": ` + strings.Repeat("9", 5000) + `}`},
+		{"surrogate", `{"customer": "\ud800", "sequence": 1, "cents": 1}`},
+		{"field-name", `{"\u0000\ud800": 1}`},
+		{"\xff", first},
+		{"header-name", first, "\xff=x"},
+		{"header-names", first, "\xff=x", "trace=1", "\xc3=x"},
 	}
 	for _, record := range bad {
-		send(record[0], record[1])
+		send(record[0], record[1], record[2:]...)
 	}
-	send("second", `{"customer": "a", "sequence": 2, "cents": 20}`)
+	send("second", `{"customer": "a", "sequence": 2, "cents": 20}`, "binary=\xff")
 
 	const payments = "SELECT idempotency_key, cents FROM"
 	l.await(`psql -At $LEDGER_DB -c '`+payments+` bookings ORDER BY id' -c 'TABLE balances' -c 'SELECT count(*) FROM unbooked_records'`,
@@ -172,7 +183,12 @@ func newLedger(t *testing.T) *ledger {
 	providerAddr := freeAddr(t)
 
 	venv := t.TempDir()
-	postgres := pgtest.New(t, pgtest.Options{})
+	postgres := pgtest.New(t, pgtest.Options{Settings: map[string]string{"synchronous_commit": "off"}})
+	bouncer, err := postgres.StartBouncer(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+
 	l := &ledger{
 		t:           t,
 		broker:      ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups}),
@@ -181,16 +197,46 @@ func newLedger(t *testing.T) *ledger {
 	l.env = append(os.Environ(),
 		"PATH="+strings.Join([]string{venv + "/bin", filepath.Dir(oncemq(t)), filepath.Dir(psql), os.Getenv("PATH")}, ":"),
 		"PYTHONDONTWRITEBYTECODE=1",
-		"SHOP_DB="+postgres.Database(t),
-		"LEDGER_DB="+postgres.Database(t),
-		"PROVIDER_DB="+postgres.Database(t),
+		"SHOP_DB="+pooledDatabase(t, postgres, bouncer),
+		"LEDGER_DB="+pooledDatabase(t, postgres, bouncer),
+		"PROVIDER_DB="+pooledDatabase(t, postgres, bouncer),
 		"PROVIDER_URL="+l.providerURL,
 		"BOOTSTRAP_SERVERS="+l.broker.Addr(),
 		"ONCEMQ_BOOTSTRAP="+l.broker.Addr(),
 	)
 
 	l.mustRun(fmt.Sprintf("python3 -m venv %s; %[1]s/bin/pip install -q --no-compile -r requirements-dev.txt; ./setup.sh", venv))
+
+	// A program crashes if it writes without its settings.
+	l.mustRun(`
+		require() {
+			psql $1 -c "ALTER TABLE $2 ADD CHECK (current_setting('synchronous_commit') = 'on'
+				AND current_setting('idle_in_transaction_session_timeout') = '10s')"
+		}
+		require $SHOP_DB oncemq_outbox
+		require $LEDGER_DB bookings
+		require $LEDGER_DB unbooked_records
+		require $PROVIDER_DB charges`)
 	return l
+}
+
+// pooledDatabase returns the URL of a new database, in which consecutive transactions of a client get
+// different sessions.
+func pooledDatabase(t *testing.T, postgres *pgtest.Server, bouncer *pgtest.Bouncer) string {
+	name, err := postgres.CreateDatabase(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	// PgBouncer opens a session only while all others are in a transaction.
+	for range 5 {
+		tx, err := pgtest.Connect(t, bouncer.URL(name)).Begin(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = tx.Rollback(t.Context()) }()
+	}
+	return bouncer.URL(name)
 }
 
 func (l *ledger) command(script string) *exec.Cmd {

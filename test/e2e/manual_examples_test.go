@@ -67,13 +67,17 @@ func TestManualPythonExamples(t *testing.T) {
 	}
 
 	checkReceipts(t, b, program)
+	mustRun(t, b, unreadablePayment, "produce", "payments", "-H", "idempotency-key=unreadable", "-H", "\xff=x")
 	checkSafeConsumer(t, b, program)
 	checkQueueWorker(t, b, program)
 	checkOutcomesOverHTTP(t, b, program)
 }
 
+// unreadablePayment is the value of a record that has a header name which is not UTF-8.
+const unreadablePayment = "50.00\n"
+
 // checkSafeConsumer kills the consumer within its first transaction and after it, and expects one
-// entry for each payment.
+// entry for each payment, apart from the unreadable one, which is set aside.
 func checkSafeConsumer(t *testing.T, b *brokerproc.Broker, program func(page string, replacements ...string) *exec.Cmd) {
 	// A static member takes over from its killed predecessor without waiting for a session timeout.
 	common := []string{
@@ -96,6 +100,7 @@ func checkSafeConsumer(t *testing.T, b *brokerproc.Broker, program func(page str
 	const printAtEnd = `ends = globals().get("ends", set()) | {payment.partition()}
         if len(ends) < 3: continue
         for [amount] in db.execute("SELECT amount FROM entries"): print(amount.decode())
+        for [amount] in db.execute("SELECT DISTINCT amount FROM unbooked"): print("unbooked", amount.decode())
         break`
 	last := consumer(
 		"raise KafkaException(payment.error())", printAtEnd,
@@ -103,7 +108,7 @@ func checkSafeConsumer(t *testing.T, b *brokerproc.Broker, program func(page str
 	)
 	last.Stderr = t.Output()
 	entries, err := last.Output()
-	payments := mustRun(t, b, "", "consume", "payments", "-e")
+	payments := strings.Replace(mustRun(t, b, "", "consume", "payments", "-e"), unreadablePayment, "unbooked "+unreadablePayment, 1)
 	if err != nil || !slices.Equal(slices.Sorted(strings.Lines(string(entries))), slices.Sorted(strings.Lines(payments))) {
 		t.Errorf("error %v and entries:\n%s\nwant:\n%s", err, entries, payments)
 	}
@@ -123,7 +128,7 @@ func checkOutcomesOverHTTP(t *testing.T, b *brokerproc.Broker, program func(page
 }
 
 // checkQueueWorker kills the share consumer after its first charge. It expects that payment to be
-// charged again with the same key, and a dead letter for a payment that is invalid.
+// charged again with the same key, and a dead letter for each payment that is invalid or unreadable.
 func checkQueueWorker(t *testing.T, b *brokerproc.Broker, program func(page string, replacements ...string) *exec.Cmd) {
 	const section = "docs/queues.md"
 	for line := range strings.Lines(strings.ReplaceAll(firstBlock(t, section+"#create-the-queue", "sh"), "\\\n", "")) {
@@ -147,8 +152,8 @@ func checkQueueWorker(t *testing.T, b *brokerproc.Broker, program func(page stri
 	eventually(t, func() (bool, string) {
 		letters := mustRun(t, b, "", "consume", "dlq.workers", "-e", "-f", `%s %h\n`)
 		group := mustRun(t, b, "", "group", "describe", "workers")
-		hasLetter := strings.HasPrefix(letters, "forty idempotency-key=invalid,") && strings.Count(letters, "\n") == 1
-		return strings.Contains(group, "lag 0") && hasLetter, group + letters
+		hasLetters := strings.Contains(letters, "forty idempotency-key=invalid,") && strings.Contains(letters, "=unreadable,")
+		return strings.Contains(group, "lag 0") && hasLetters && strings.Count(letters, "\n") == 2, group + letters
 	})
 
 	// The worker gets the retry, and rejects it again.
