@@ -6,7 +6,6 @@ import (
 	"encoding/base64"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -215,28 +214,6 @@ func spellingWarnings(selected []TopicPartition, keys map[TopicPartition]*KeySta
 		}
 	}
 	return warnings
-}
-
-// KeyWindow returns the age up to which all partitions of a topic still have their idempotency keys,
-// or 0 if the topic has none.
-func (c *Client) KeyWindow(ctx context.Context, now func() time.Time, name string) (time.Duration, error) {
-	topic := c.LookupTopics(ctx, []string{name})[name]
-	if topic.Err != nil {
-		return 0, topic.Err
-	}
-
-	partitions := PartitionsOf(name, topic.Value.Partitions.Numbers())
-	ends, keys := c.Leaders(now, topic.Value).logEnds(ctx, partitions)
-	var shortest int64
-	for i, at := range partitions {
-		if keys[at] == nil {
-			return 0, ends[at].Err
-		}
-		if i == 0 || keys[at].Window < shortest {
-			shortest = keys[at].Window
-		}
-	}
-	return time.Duration(shortest) * time.Millisecond, nil
 }
 
 // logEnds returns the log end offset of each partition, and the idempotency keys of those that have
