@@ -26,20 +26,28 @@ type Cluster interface {
 	// Promotion returns nil if the topic is not known to have been a mirror, and an error if it
 	// still is.
 	Promotion(ctx context.Context, topic string) (*adminclient.Promotion, error)
+	// FindKeys returns the offset of each query's record, or -1 if the topic lacks the key.
+	FindKeys(ctx context.Context, topic string, queries []adminclient.KeyQuery) ([]int64, error)
 	// NewSender returns a Sender that writes only to the topic with these IDs. The caller closes
 	// it.
-	NewSender(Topic) (Sender, error)
+	NewSender(Target) (Sender, error)
 }
 
-// Topic is the result of Cluster.Inspect.
-type Topic struct {
+// Target is what a Sender needs to know of a topic.
+type Target struct {
 	Name      string
 	ClusterID string
 	ID        [16]byte
 	Header    string // dedup.header
 	BytesMax  int64  // max.message.bytes
+}
+
+// Topic is the result of Cluster.Inspect.
+type Topic struct {
+	Target
 	// Window is the age up to which all partitions have their idempotency keys.
-	Window time.Duration
+	Window     time.Duration
+	Partitions []store.Partition
 }
 
 // IDs returns the topic's IDs as the database stores them.
@@ -71,9 +79,15 @@ func (b Brokers) Inspect(ctx context.Context, name string) (Topic, error) {
 		return topic, err
 	}
 
-	if topic.Window, err = b.Admin.KeyWindow(ctx, b.Now, name); err != nil {
+	logs, err := b.Admin.KeyedLogs(ctx, b.Now, name)
+	if err != nil {
 		return topic, fmt.Errorf("ask the partitions about their idempotency keys: %w", adminclient.Simplify(err))
 	}
+	for _, log := range logs {
+		topic.Partitions = append(topic.Partitions, store.Partition{End: log.End, LostUntil: int64(log.Lost.Next)})
+	}
+
+	topic.Window = adminclient.ShortestWindow(logs)
 	if topic.Window < windowMin {
 		return topic, fmt.Errorf("the topic remembers idempotency keys for only %v, and the relay needs at least %v: "+
 			"raise dedup.window.ms, or wait if the settings have just changed", topic.Window.Truncate(time.Second), windowMin)
@@ -84,6 +98,11 @@ func (b Brokers) Inspect(ctx context.Context, name string) (Topic, error) {
 // identify returns a topic with only its IDs, if the user has all rights on it. Trying a send
 // instead would start the window of rows that cannot be stored.
 func (b Brokers) identify(ctx context.Context, name string) (Topic, error) {
+	// A request with a huge name could end the connection that all topics share.
+	if len(name) > topicNameBytesMax {
+		return Topic{}, fmt.Errorf("the name has more than %d bytes: correct the topic of its rows", topicNameBytesMax)
+	}
+
 	response, err := adminclient.Hedged(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
 		request := kmsg.NewPtrMetadataRequest()
 		request.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
@@ -114,7 +133,7 @@ func (b Brokers) identify(ctx context.Context, name string) (Topic, error) {
 	case err != nil:
 		return Topic{}, fmt.Errorf("look up the topic: %w", adminclient.Simplify(err))
 	}
-	return Topic{Name: name, ClusterID: *response.ClusterID, ID: topic.TopicID}, nil
+	return Topic{Target: Target{Name: name, ClusterID: *response.ClusterID, ID: topic.TopicID}}, nil
 }
 
 // addSettings sets Header and BytesMax, and fails unless the topic recognizes a row in any
@@ -159,6 +178,21 @@ func (b Brokers) addSettings(ctx context.Context, topic *Topic) error {
 }
 
 func hasNoValue(config kmsg.DescribeConfigsResponseResourceConfig) bool { return config.Value == nil }
+
+// FindKeys implements Cluster.
+func (b Brokers) FindKeys(ctx context.Context, name string, queries []adminclient.KeyQuery) ([]int64, error) {
+	if len(queries) == 0 {
+		return nil, nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	offsets, err := b.Admin.KeyOffsets(ctx, b.Now, name, queries)
+	if err != nil {
+		return nil, fmt.Errorf("look up the keys of sent rows: %w", adminclient.Simplify(err))
+	}
+	return offsets, nil
+}
 
 // Promotion implements Cluster.
 func (b Brokers) Promotion(ctx context.Context, name string) (*adminclient.Promotion, error) {

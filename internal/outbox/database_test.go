@@ -118,7 +118,7 @@ func TestOneTopicDoesNotHoldUpAnother(t *testing.T) {
 
 	relay := shop.relayTo(site)
 	relay.start()
-	await(t, "three faults", func() bool { return shop.query(`SELECT count(fault)::text FROM oncemq_outbox_topics`) == "3" })
+	await(t, "two faults", func() bool { return shop.query(`SELECT count(fault)::text FROM oncemq_outbox_topics`) == "2" })
 	shop.pay("a1")
 	shop.await("m1=new n1=new l1=new a1=sent")
 
@@ -148,7 +148,7 @@ func TestDefaultsOfTheDatabaseChangeNoRecord(t *testing.T) {
 	relay := shop.relayTo(site)
 	relay.drain()
 	site.want(`é \A`)
-	must(relay.cfg.Store.Now(t.Context()))(t)
+	must(relay.db.Now(t.Context()))(t)
 }
 
 // The statistics are taken before the backlog arrives, or never. The server counts the index
@@ -171,7 +171,7 @@ func TestRoundReadsNeitherTheHistoryNorTheBacklog(t *testing.T) {
 			succeed(t, relay.round())
 
 			// A connection reports its counts when it ends.
-			relay.cfg.Store.Close()
+			relay.db.Close()
 			await(t, "the counts", func() bool {
 				return shop.query(`SELECT n_tup_upd::text FROM pg_stat_user_tables WHERE relname = 'oncemq_outbox'`) == fmt.Sprint(2*chunkRowsMax)
 			})

@@ -1,9 +1,10 @@
 // Package outbox relays the rows of a PostgreSQL table to topics with idempotency keys. It is a
 // client of both, and docs/design/outbox.md has the reasons for its design.
 //
-// A [Relay] polls for topics with pending rows, and runs two goroutines for each topic. The keeper
-// checks the topic, follows a promotion, holds the lease and deletes old rows. While all is well,
-// it gives the worker a permit. The worker sends the rows in rounds: it reads them, commits their
+// A [Supervisor] runs a [Relay] for each table. A Relay polls for topics with pending rows, and runs
+// two goroutines for each topic. The keeper checks the topic against the database, follows a
+// promotion, holds the lease and deletes old rows. While all is well, it stores a confirmation and
+// gives the worker a permit. The worker sends the rows in rounds: it reads them, commits their
 // first_sent_at, sends them, and marks them.
 //
 // # Invariants
@@ -15,6 +16,10 @@
 //  3. A row is written only to the cluster and the topic whose IDs are stored, and is marked only
 //     while they still are.
 //  4. The stored IDs change only in the transaction that makes the missing rows pending again.
+//  5. A row is started only in a table that has the permit's confirmation, and whose sequence is
+//     ahead of its rows.
+//  6. A partition's last record is replaced in the database only while the topic still has it, or by
+//     a resend.
 //
 // None of them depends on the lease.
 package outbox

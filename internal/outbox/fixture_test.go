@@ -45,7 +45,7 @@ func newShop(t *testing.T) *shop {
 
 func shopAt(t *testing.T, url string) *shop {
 	s := &shop{t: t, url: url, conn: pgtest.Connect(t, url)}
-	s.exec(must(store.ParseTable(store.DefaultTable))(t).Schema())
+	s.exec(defaultTable.Schema())
 	return s
 }
 
@@ -103,8 +103,10 @@ func (s *shop) age(d time.Duration, names ...string) {
 		WHERE idempotency_key = ANY ($2)`, d, names)
 }
 
-func (s *shop) open() *store.Store {
-	db := must(store.Open(s.url, must(store.ParseTable(store.DefaultTable))(s.t)))(s.t)
+var defaultTable, _ = store.ParseTable(store.DefaultTable)
+
+func (s *shop) open() *store.Database {
+	db := must(store.Open(s.url))(s.t)
 	s.t.Cleanup(db.Close)
 	return db
 }
@@ -187,6 +189,7 @@ func (s *site) wantValues(records []oncemqtest.Record, values string) {
 type stepper struct {
 	*Relay
 	t      *testing.T
+	db     *store.Database
 	worker *worker
 	keeper *keeper
 	log    *logtest.Buffer
@@ -199,12 +202,12 @@ type stepper struct {
 var relays atomic.Int64
 
 func (s *shop) relayTo(to *site) *stepper {
-	r := &stepper{t: s.t, log: new(logtest.Buffer)}
+	r := &stepper{t: s.t, db: s.open(), log: new(logtest.Buffer)}
 	brokers := to.brokers
 	brokers.Now = func() time.Time { return time.Now().Add(time.Duration(r.ahead.Load())) }
 
 	r.Relay = NewRelay(Config{
-		Store: s.open(), Cluster: hookedCluster{brokers, r}, Name: fmt.Sprint("relay-", relays.Add(1)),
+		Store: r.db.Store(defaultTable), Cluster: hookedCluster{brokers, r}, Name: fmt.Sprint("relay-", relays.Add(1)),
 		PollInterval: DefaultPollInterval, Logger: r.log.Logger(), Now: brokers.Now,
 	})
 	r.worker = newWorker(r.Relay, payments)
@@ -218,7 +221,7 @@ type hookedCluster struct {
 	relay *stepper
 }
 
-func (c hookedCluster) NewSender(topic Topic) (Sender, error) {
+func (c hookedCluster) NewSender(topic Target) (Sender, error) {
 	sender, err := c.Cluster.NewSender(topic)
 	return hookedSender{sender, c.relay}, err
 }
@@ -250,14 +253,7 @@ func once(f func()) func([]store.Row) {
 	}
 }
 
-func (r *stepper) check() error {
-	r.t.Helper()
-	destination, found, err := r.cfg.Store.Track(r.t.Context(), payments)
-	if err != nil || !found {
-		r.t.Fatalf("Track = %v, %v; want the topic", found, err)
-	}
-	return r.keeper.check(r.t.Context(), destination)
-}
+func (r *stepper) check() error { return r.keeper.check(r.t.Context()) }
 
 // permit runs a check that must give the worker a permit.
 func (r *stepper) permit() *permit {

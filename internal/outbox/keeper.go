@@ -15,36 +15,47 @@ type keeper struct {
 	*Relay
 	worker   *worker
 	problems problemLog
+	clock    problemLog
 	cleanup  problemLog
-	leased   bool
+	standing standing
 }
+
+// standing is the result of a keeper's last check.
+type standing uint8
+
+const (
+	// unconfirmed follows a fault, and makes the next check thorough.
+	unconfirmed standing = iota
+	// waiting means that all was well, and that another relay has the lease.
+	waiting
+	leading
+)
 
 func newKeeper(r *Relay, w *worker) *keeper {
 	return &keeper{
 		Relay:    r,
 		worker:   w,
 		problems: problemLog{log: w.log, now: r.cfg.Now, failing: "cannot send to the topic; its rows stay pending", recovered: "topic is available"},
+		clock:    problemLog{log: w.log, now: r.cfg.Now, failing: "a clock is wrong", recovered: "the clocks agree"},
 		cleanup:  problemLog{log: w.log, now: r.cfg.Now, failing: "cannot delete old rows", recovered: "old rows are being deleted"},
 	}
 }
 
+// errForgotten means that a topic has no pending rows, and was never sent to.
+var errForgotten = errors.New("the database no longer knows the topic")
+
 // run checks the topic until ctx ends, or until the database no longer knows the topic.
 func (k *keeper) run(ctx context.Context) {
 	for {
-		destination, found, err := k.cfg.Store.Track(ctx, k.worker.topic)
-		if err == nil && !found {
-			return
-		}
-		if err == nil {
-			err = k.check(ctx, destination)
-		}
-		if ctx.Err() != nil {
+		err := k.check(ctx)
+		if ctx.Err() != nil || errors.Is(err, errForgotten) {
 			return
 		}
 
 		interval := checkInterval
 		if err != nil {
 			k.worker.permit.Store(nil)
+			k.standing = unconfirmed
 			interval = retryInterval
 		}
 		if !errors.Is(err, store.ErrChanged) {
@@ -54,30 +65,45 @@ func (k *keeper) run(ctx context.Context) {
 		if !delay.SleepUnless(ctx, interval, k.worker.failed) {
 			return
 		}
-		if k.leased && k.worker.permit.Load() == nil && !k.stepBack(ctx, destination) {
+		if k.standing == leading && k.worker.permit.Load() == nil && !k.stepBack(ctx) {
 			return
 		}
 	}
 }
 
-// check gives the worker a permit if the topic can take the rows, and no other relay has the lease.
-func (k *keeper) check(ctx context.Context, d store.Destination) error {
+func (k *keeper) read(ctx context.Context) (reading, error) {
 	began := k.cfg.Now()
-	topic, err := k.cfg.Cluster.Inspect(ctx, d.Topic)
-	if err == nil && topic.IDs() != d.IDs {
-		d, err = k.follow(ctx, d, topic)
+	state, found, err := k.cfg.Store.Track(ctx, k.worker.topic)
+	if err == nil && !found {
+		err = errForgotten
 	}
-	if errors.Is(err, errNoTopic) && d.IDs != (store.IDs{}) {
-		err = resendError{"the topic does not exist, although rows were sent to it, and must be created again"}
-	}
+	return reading{State: state, began: began, ended: k.cfg.Now()}, err
+}
+
+// check gives the worker a permit if all holds that the guarantees rest on, and no other relay has
+// the lease.
+func (k *keeper) check(ctx context.Context) error {
+	r, err := k.read(ctx)
 	if err != nil {
-		// A relay with wrong addresses must not keep the lease from one that can send.
-		_, needsResend := errors.AsType[resendError](err)
-		k.giveUpLease(ctx, d, store.Fault{Text: describe(err), NeedsResend: needsResend})
 		return err
 	}
 
-	leased, err := k.cfg.Store.Lease(ctx, d, k.cfg.Name, leaseDuration, k.worker.fault())
+	topic, err := k.verify(ctx, &r)
+	if err != nil {
+		// A relay with wrong addresses must not keep the lease from one that can send.
+		k.giveUpLease(ctx, r.State, faultOf(err))
+		return err
+	}
+
+	// A wrong clock harms no row that is sent now, so it only makes the status fail.
+	fault := k.worker.fault()
+	clockErr := r.checkClocks()
+	k.clock.note(clockErr)
+	if fault == "" && clockErr != nil {
+		fault = clockErr.Error()
+	}
+
+	leased, err := k.cfg.Store.Confirm(ctx, r.State, store.Confirmation{Owner: k.cfg.Name, Lease: leaseDuration, Partitions: topic.Partitions, Fault: fault})
 	if err != nil {
 		return err
 	}
@@ -89,66 +115,44 @@ func (k *keeper) check(ctx context.Context, d store.Destination) error {
 
 	// Only a new permit needs to wake the worker, which then finds out whether its fault has
 	// passed.
-	if k.worker.permit.Swap(&permit{destination: d, topic: topic, until: began.Add(permitDuration)}) == nil {
+	if k.worker.permit.Swap(&permit{state: r.State, topic: topic, until: r.began.Add(permitDuration)}) == nil {
 		k.worker.wake()
 	}
 
-	k.cleanup.note(k.deleteOldRows(ctx, d))
+	k.cleanup.note(k.deleteOldRows(ctx, r.Destination))
 	return nil
 }
 
 func (k *keeper) noteLease(leased bool) {
-	if leased && !k.leased {
+	was := k.standing
+	k.standing = waiting
+	if leased {
+		k.standing = leading
+	}
+
+	if leased && was != leading {
 		k.worker.log.Info("took the topic's lease")
-	} else if !leased && k.leased {
+	} else if !leased && was == leading {
 		k.worker.log.Info("another relay has taken the topic's lease")
 	}
-	k.leased = leased
-}
-
-// follow stores the IDs of the topic that has the name now, if it is known which rows that topic
-// lacks. It returns the new Destination, or d with an error.
-func (k *keeper) follow(ctx context.Context, d store.Destination, topic Topic) (store.Destination, error) {
-	k.worker.permit.Store(nil)
-
-	promotion, err := k.cfg.Cluster.Promotion(ctx, d.Topic)
-	if err != nil {
-		return d, err
-	}
-	since, err := MissingSince(d, topic.IDs(), promotion)
-	if err != nil {
-		return d, err
-	}
-
-	rows, incomplete, err := k.cfg.Store.Resend(ctx, store.Resend{From: d, To: topic.IDs(), Since: since})
-	if err != nil {
-		return d, err
-	}
-
-	if since != nil {
-		k.counters.add(d.Topic, store.Pending, rows)
-		k.worker.log.Info("topic was promoted; sending the rows again that it may lack",
-			"promotion", promotion.Kind(), "cluster_id", topic.ClusterID, "since", since.UTC(), "rows", rows)
-	}
-	if incomplete {
-		k.worker.log.Error("rows that the topic may lack have been deleted; see `oncemq outbox status`", "since", since.UTC())
-	}
-	return store.Destination{Topic: d.Topic, IDs: topic.IDs(), Epoch: d.Epoch + 1}, nil
 }
 
 // stepBack lets another relay try after the worker has failed. It returns false if ctx has ended.
-func (k *keeper) stepBack(ctx context.Context, d store.Destination) bool {
-	k.giveUpLease(ctx, d, k.worker.fault())
+func (k *keeper) stepBack(ctx context.Context) bool {
+	k.standing = unconfirmed
+	if r, err := k.read(ctx); err == nil {
+		k.giveUpLease(ctx, r.State, store.Fault{Text: k.worker.fault()})
+	}
 	return delay.Sleep(ctx, retryInterval)
 }
 
 // giveUpLease also stores the reason, unless another relay has the lease.
-func (k *keeper) giveUpLease(ctx context.Context, d store.Destination, fault store.Fault) {
+func (k *keeper) giveUpLease(ctx context.Context, state store.State, fault store.Fault) {
 	k.worker.permit.Store(nil)
-	k.leased = false
+	k.standing = unconfirmed
 
 	// After an error the lease expires by itself, and the next check reports the database.
-	_, _ = k.cfg.Store.Lease(ctx, d, k.cfg.Name, 0, fault)
+	_ = k.cfg.Store.GiveUp(ctx, state, k.cfg.Name, fault)
 }
 
 // deleteOldRows runs only while the topic is known to have the rows. So an outage or a wrong
@@ -172,7 +176,7 @@ func (k *keeper) deleteOldRows(ctx context.Context, d store.Destination) error {
 
 // permit lets a worker send to a topic that a check has found in order.
 type permit struct {
-	destination store.Destination
-	topic       Topic
-	until       time.Time // the last time at which a row may be written
+	state store.State
+	topic Topic
+	until time.Time // the last time at which a row may be written
 }

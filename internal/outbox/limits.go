@@ -5,8 +5,13 @@ import "time"
 // DefaultPollInterval is the default of Config.PollInterval.
 const DefaultPollInterval = 20 * time.Millisecond
 
-// TopicsMax limits the topics that a relay serves.
-const TopicsMax = 1000
+const (
+	// TablesMax limits the tables that a relay serves, and TopicsMax the topics of each.
+	TablesMax = 1000
+	TopicsMax = 1000
+
+	topicNameBytesMax = 249
+)
 
 const (
 	// A round reads up to roundRowsMax rows with roundBytesMax bytes, or one larger row. Each row
@@ -25,11 +30,18 @@ const (
 	relayBytesMax = 64 << 20
 
 	deleteRowsMax = 1000
+	// sampleRowsMax limits the rows before a resend that are looked up in the topic.
+	sampleRowsMax = 100
 )
 
 const (
 	// The polls slow down by a hundredth of the time without rows, up to idlePollInterval.
 	idlePollInterval = 250 * time.Millisecond
+	// The polls of all tables together are at least tablePollInterval apart.
+	tablePollInterval = 2 * time.Millisecond
+	// tableCheckInterval is the time between two checks of a table's indexes, and between two searches
+	// for tables that no relay serves.
+	tableCheckInterval = 15 * time.Second
 	// checkInterval is the time between two checks of a topic, and retryInterval that after a
 	// failure.
 	checkInterval = 3 * time.Second
@@ -57,8 +69,10 @@ const (
 	// windowMin leaves a new row some time for retries.
 	windowMin = windowMarginMin + 2*time.Minute
 
-	// checkpointMargin is how long before a checkpoint a resend begins. Half of it is for the
-	// difference between the clocks of the database and the copier.
+	// clockSkewMax is by how much the clocks of the database and a relay may differ.
+	clockSkewMax = time.Minute
+	// checkpointMargin is how long before a checkpoint a resend begins. It covers the time that the
+	// database takes to mark a row, and small differences between clocks.
 	checkpointMargin = 10 * time.Minute
 	// plannedMargin replaces it after a planned promotion, where new rows should not wait for a
 	// long resend.

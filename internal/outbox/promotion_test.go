@@ -175,13 +175,13 @@ func TestOtherIDsWaitForAResend(t *testing.T) {
 			shop.want("a1=sent a2=sent a3=new")
 
 			topic := must(found.brokers.Inspect(t.Context(), payments))(t)
-			resend := store.Resend{From: old.worker.permit.Load().destination, To: topic.IDs(), Since: new(time.Now().Add(-30 * time.Minute))}
+			resend := store.Resend{From: old.worker.permit.Load().state.Destination, To: topic.IDs(), Since: new(time.Now().Add(-30 * time.Minute))}
 			if rows, incomplete, err := relay.cfg.Store.Resend(t.Context(), resend); rows != 1 || incomplete || err != nil {
 				t.Fatalf("Resend = %d, %v, %v; want one row", rows, incomplete, err)
 			}
 			relay.drain()
 			found.want("a2 a3")
-			if former := relay.permit().destination.FormerTopicID; former != resend.From.IDs.Topic {
+			if former := relay.permit().state.Destination.FormerTopicID; former != resend.From.IDs.Topic {
 				t.Errorf("former topic ID = %q, want %q", former, resend.From.IDs.Topic)
 			}
 
@@ -228,7 +228,7 @@ func TestResendRejectsTheMarksOfEarlierSends(t *testing.T) {
 
 	relay := shop.relayTo(site)
 	relay.afterSend = once(func() {
-		d := relay.worker.permit.Load().destination
+		d := relay.worker.permit.Load().state.Destination
 		if _, _, err := relay.cfg.Store.Resend(t.Context(), store.Resend{From: d, To: d.IDs, Since: new(time.Time)}); err != nil {
 			t.Error(err)
 		}
@@ -266,7 +266,7 @@ func TestResendWaitsForAMarkInProgress(t *testing.T) {
 	// A resend that has waited too long for the lock changes nothing, and is repeated.
 	go func() {
 		for {
-			_, _, err := relay.cfg.Store.Resend(t.Context(), store.Resend{From: p.destination, To: p.destination.IDs, Since: new(time.Time)})
+			_, _, err := relay.cfg.Store.Resend(t.Context(), store.Resend{From: p.state.Destination, To: p.state.Destination.IDs, Since: new(time.Time)})
 			if !isLockTimeout(err) {
 				results <- err
 				return
@@ -289,7 +289,7 @@ func TestForcedResendSendsRowsOfAnyAge(t *testing.T) {
 		outcome = (ARRAY['sent', 'unknown', 'conflict'])[id]`)
 
 	relay := shop.relayTo(site)
-	d := relay.permit().destination
+	d := relay.permit().state.Destination
 	resend := store.Resend{From: d, To: d.IDs, Since: new(time.Time), Force: true}
 	if count := must(relay.cfg.Store.CountResend(t.Context(), resend, time.Hour))(t); count.Rows != 3 || count.Old != 3 {
 		t.Errorf("the plan has %+v, want three old rows", count)

@@ -1,14 +1,14 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
-
-	"golang.org/x/sync/semaphore"
 
 	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/outbox/store"
@@ -31,8 +31,9 @@ type Config struct {
 // Relay sends the rows of one outbox table.
 type Relay struct {
 	cfg      Config
-	memory   *semaphore.Weighted // the bytes of the rows that the workers hold
+	shared   *shared
 	counters counters
+	impaired atomic.Bool
 
 	running sync.WaitGroup
 	mu      sync.Mutex
@@ -40,17 +41,25 @@ type Relay struct {
 }
 
 // NewRelay returns a relay that has not connected yet.
-func NewRelay(cfg Config) *Relay {
+func NewRelay(cfg Config) *Relay { return newRelay(cfg, newShared()) }
+
+func newRelay(cfg Config, shared *shared) *Relay {
 	return &Relay{
 		cfg:      cfg,
-		memory:   semaphore.NewWeighted(relayBytesMax),
+		shared:   shared,
 		counters: counters{counts: make(map[Counter]int64)},
 		workers:  make(map[string]*worker),
 	}
 }
 
+// Store returns that of the Config.
+func (r *Relay) Store() *store.Store { return r.cfg.Store }
+
+// Impaired reports whether the relay has not been able to start, or the table lacks an index.
+func (r *Relay) Impaired() bool { return r.impaired.Load() }
+
 // Run relays until ctx ends, and then returns nil. It waits for a database or a cluster that is
-// down. The only error is a store.SetupError at the start. Run may be called once.
+// down. The only error is a store.SetupError at the start. Only after that may Run be called again.
 func (r *Relay) Run(ctx context.Context) error {
 	database := &problemLog{
 		log: r.cfg.Logger, now: r.cfg.Now,
@@ -59,7 +68,7 @@ func (r *Relay) Run(ctx context.Context) error {
 	if err := r.awaitDatabase(ctx, database); err != nil || ctx.Err() != nil {
 		return err
 	}
-	r.cfg.Logger.Info("relay started", "table", r.cfg.Store.Table().String(), "relay", r.cfg.Name)
+	r.cfg.Logger.Info("relay started", "relay", r.cfg.Name)
 
 	// The rounds in progress may finish. A row that stays unmarked during a long stop would become
 	// unknown.
@@ -76,6 +85,7 @@ func (r *Relay) Run(ctx context.Context) error {
 			}
 		}
 	})
+	r.running.Go(func() { r.watchIndexes(ctx) })
 	r.poll(ctx, roundCtx, database)
 
 	limit := time.AfterFunc(stopTimeout, endRounds)
@@ -100,6 +110,7 @@ func (r *Relay) awaitDatabase(ctx context.Context, database *problemLog) error {
 		}
 
 		if _, lasting := errors.AsType[store.SetupError](err); lasting {
+			r.impaired.Store(true)
 			return err
 		}
 		if ctx.Err() != nil {
@@ -113,12 +124,46 @@ func (r *Relay) awaitDatabase(ctx context.Context, database *problemLog) error {
 	}
 }
 
+// watchIndexes reports a missing index until ctx ends. The relay works without one, but slowly.
+func (r *Relay) watchIndexes(ctx context.Context) {
+	indexes := &problemLog{log: r.cfg.Logger, now: r.cfg.Now, failing: "an index is missing", recovered: "the table has its indexes"}
+	for {
+		err := r.cfg.Store.CheckIndexes(ctx)
+		if _, missing := errors.AsType[store.SetupError](err); missing || err == nil {
+			r.impaired.Store(missing)
+			indexes.note(err)
+		}
+
+		if !delay.Sleep(ctx, tableCheckInterval) {
+			return
+		}
+	}
+}
+
+// withoutUnreadableRows repeats a query that a row has made fail, after it has rejected that row.
+func withoutUnreadableRows[T any](ctx context.Context, r *Relay, query func() ([]T, error)) ([]T, error) {
+	list, err := query()
+	if !store.IsUnreadable(err) {
+		return list, err
+	}
+
+	if err := r.cfg.Store.RejectUnreadable(ctx); err != nil {
+		return nil, err
+	}
+	r.cfg.Logger.Error("rows need an operator; see `oncemq outbox status`", "outcome", store.Rejected, "detail", describe(err))
+	return query()
+}
+
 // poll wakes the workers of the topics that have pending rows, until ctx ends.
 func (r *Relay) poll(ctx, roundCtx context.Context, database *problemLog) {
 	lastWork := r.cfg.Now()
 	for {
 		began := r.cfg.Now()
-		active, err := r.cfg.Store.ActiveTopics(ctx, TopicsMax)
+		active, err := withoutUnreadableRows(ctx, r, func() ([]string, error) { return r.cfg.Store.ActiveTopics(ctx, TopicsMax) })
+		if err != nil {
+			// The check names the cause if the table has changed, and notices new policies.
+			err = cmp.Or(r.cfg.Store.Check(ctx), err)
+		}
 		if ctx.Err() != nil {
 			return
 		}
@@ -130,7 +175,7 @@ func (r *Relay) poll(ctx, roundCtx context.Context, database *problemLog) {
 			}
 		}
 
-		interval := max(r.cfg.PollInterval, min(began.Sub(lastWork)/100, idlePollInterval))
+		interval := max(r.cfg.PollInterval, min(began.Sub(lastWork)/100, idlePollInterval), r.shared.pollIntervalMin())
 		if err != nil {
 			interval = max(interval, retryInterval)
 		}

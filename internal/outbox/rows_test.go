@@ -218,7 +218,7 @@ type countingCluster struct {
 	senders *int
 }
 
-func (c countingCluster) NewSender(topic Topic) (Sender, error) {
+func (c countingCluster) NewSender(topic Target) (Sender, error) {
 	*c.senders++
 	return c.Cluster.NewSender(topic)
 }
@@ -289,7 +289,7 @@ func TestFailureOfTheTopicStartsNoFurtherRows(t *testing.T) {
 
 	relay := shop.relayTo(site)
 	for _, name := range []string{"b1", "c1", "d1"} {
-		if err := relay.worker.openSender(relay.permit().topic); err != nil {
+		if err := relay.worker.openSender(relay.permit().topic.Target); err != nil {
 			t.Fatal(err)
 		}
 		relay.worker.sender = failingSender{relay.worker.sender}
@@ -344,7 +344,7 @@ func TestRoundsAreLimitedInBytes(t *testing.T) {
 	if records := site.Records(payments); fmt.Sprint(waves) != "[2 1 1 2]" || len(records[3].Value) != 9999000 {
 		t.Errorf("rows in each round = %v, and the large row has %d bytes", waves, len(records[3].Value))
 	}
-	if !relay.memory.TryAcquire(relayBytesMax) {
+	if !relay.shared.memory.TryAcquire(relayBytesMax) {
 		t.Error("the rounds have not released their memory")
 	}
 }

@@ -1,17 +1,17 @@
 package outbox
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/outbox/store"
 )
 
 // AgeMax returns the time after its first attempt from which a row is no longer sent to the topic.
-// The margin grows with the window, which an eviction can shorten between two checks.
-func (t Topic) AgeMax() time.Duration { return t.Window - max(windowMarginMin, t.Window/10) }
+func (t Topic) AgeMax() time.Duration { return t.Window - t.margin() }
+
+// margin grows with the window, which an eviction can shorten between two checks.
+func (t Topic) margin() time.Duration { return max(windowMarginMin, t.Window/10) }
 
 // verdict returns the result of a row that must not be sent to the topic, or the outcome Pending.
 func (t Topic) verdict(row store.Row) store.Result {
@@ -25,37 +25,22 @@ func (t Topic) verdict(row store.Row) store.Result {
 	return store.Result{}
 }
 
-// resendError says that only an operator can know which rows a topic lacks.
-type resendError struct{ reason string }
-
-func (e resendError) Error() string {
-	return e.reason + "; unless the relay has the wrong brokers, it needs `oncemq outbox resend`"
-}
-
-// MissingSince returns the time from which the rows that went to d may be missing in the topic that
-// has the name now, and that has other IDs. That is nil if no row has been sent. promotion may be
-// nil. An error means that only an operator can know.
-func MissingSince(d store.Destination, found store.IDs, promotion *adminclient.Promotion) (*time.Time, error) {
-	stored := d.IDs
-	isSuccessor := promotion != nil && stored == store.IDs{Cluster: promotion.SourceClusterID, Topic: promotion.SourceTopicID}
-
-	switch {
-	case stored == store.IDs{}:
-		return nil, nil
-	case !isSuccessor && stored.Cluster == found.Cluster:
-		return nil, resendError{fmt.Sprintf("the topic was created again: its ID is %s, and the rows went to %s", found.Topic, stored.Topic)}
-	case !isSuccessor:
-		return nil, resendError{fmt.Sprintf("the topic is in cluster %s, and the rows went to cluster %s", found.Cluster, stored.Cluster)}
-	case found.Topic == d.FormerTopicID:
-		return nil, resendError{fmt.Sprintf("a resend has directed the rows away from the promoted topic, to cluster %s", stored.Cluster)}
-	case promotion.Kind() == "planned":
-		// Nothing is missing, unless the source still accepted writes during the promotion or after
-		// it.
-		return new(cmp.Or(promotion.Checkpoint, &promotion.Time).Add(-plannedMargin)), nil
-	case promotion.Checkpoint == nil:
-		return nil, resendError{"the topic was promoted without a known checkpoint"}
+// holdBack returns the rows without the locked ones, and without the later rows of their record keys,
+// which are the held ones. kept reuses the memory of rows.
+func holdBack(rows []store.Row, isLocked func(store.Row) bool) (kept []store.Row, held [][]byte) {
+	isHeld := make(map[string]bool)
+	kept = rows[:0]
+	for _, row := range rows {
+		switch {
+		case row.Key != nil && isHeld[string(row.Key)]:
+		case !isLocked(row):
+			kept = append(kept, row)
+		case row.Key != nil:
+			isHeld[string(row.Key)] = true
+			held = append(held, row.Key)
+		}
 	}
-	return new(promotion.Checkpoint.Add(-checkpointMargin)), nil
+	return kept, held
 }
 
 // limitKeys returns the rows of each record key until it has keyRowsMax rows or keyBytesMax bytes.

@@ -16,8 +16,8 @@ func TestPromotionWithoutACheckpointWaitsForAResend(t *testing.T) {
 	// A topic may not remember whether its promotion was forced.
 	for _, forced := range []*bool{new(true), nil} {
 		promotion := &adminclient.Promotion{SourceClusterID: "first", SourceTopicID: "a", Time: time.Unix(1e9, 0), Forced: forced}
-		if since, err := MissingSince(store.Destination{IDs: stored}, found, promotion); !errors.As(err, new(resendError)) {
-			t.Errorf("%s promotion: MissingSince = %v, %v; want a resendError", promotion.Kind(), since, err)
+		if since, err := missingSince(store.Destination{IDs: stored}, found, promotion, 0); !errors.As(err, new(resendError)) {
+			t.Errorf("%s promotion: missingSince = %v, %v; want a resendError", promotion.Kind(), since, err)
 		}
 	}
 }
@@ -34,10 +34,10 @@ func TestAbandonedStandbyIsNotFollowedAgain(t *testing.T) {
 	d := store.Destination{IDs: store.IDs{Cluster: "first", Topic: "a"}, FormerTopicID: "b"}
 	promotion := &adminclient.Promotion{SourceClusterID: "first", SourceTopicID: "a", Checkpoint: new(time.Unix(1e9, 0)), Forced: new(true)}
 
-	if _, err := MissingSince(d, store.IDs{Cluster: "second", Topic: "b"}, promotion); !errors.As(err, new(resendError)) {
+	if _, err := missingSince(d, store.IDs{Cluster: "second", Topic: "b"}, promotion, 0); !errors.As(err, new(resendError)) {
 		t.Errorf("the abandoned topic: %v, want a resendError", err)
 	}
-	if _, err := MissingSince(d, store.IDs{Cluster: "second", Topic: "c"}, promotion); err != nil {
+	if _, err := missingSince(d, store.IDs{Cluster: "second", Topic: "c"}, promotion, 0); err != nil {
 		t.Errorf("a new mirror in the same cluster: %v", err)
 	}
 }

@@ -29,8 +29,10 @@ type Sender interface {
 }
 
 // Delivery is what became of one attempt to send a row. The zero value means that the topic has the
-// record, from this attempt or an earlier one.
+// record from an earlier attempt.
 type Delivery struct {
+	// Stored is not nil if this attempt has stored the record.
+	Stored *Position
 	// Conflict means that the topic has the idempotency key with another payload. It is no
 	// failure of the Sender, whether the topic rejects or drops the record.
 	Conflict bool
@@ -40,18 +42,24 @@ type Delivery struct {
 	Invalid bool
 }
 
+// Position says where a record is.
+type Position struct {
+	Partition int32
+	Offset    int64
+}
+
 var errConflictUnknown = errors.New("the broker has not said whether a record is a conflict")
 
 // producerSender is the Sender of Brokers.
 type producerSender struct {
-	topic    Topic
+	topic    Target
 	producer *producer.Producer
 	now      func() time.Time
 	until    atomic.Pointer[time.Time]
 }
 
 // NewSender implements Cluster.
-func (b Brokers) NewSender(t Topic) (Sender, error) {
+func (b Brokers) NewSender(t Target) (Sender, error) {
 	// The room covers a record's framing, so that the broker is the one to reject a large row.
 	const room = 1 << 20
 
@@ -126,20 +134,36 @@ func (s *producerSender) record(row store.Row) (producer.Record, error) {
 		return record, nil
 	}
 
-	var headers map[string]string
+	var headers map[string]json.RawMessage
 	if err := json.Unmarshal(row.Headers, &headers); err != nil {
-		return record, fmt.Errorf("headers must be an object of strings: %w", err)
+		return record, fmt.Errorf("headers must be an object: %w", err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(headers)) {
+		value, valid := headerValue(headers[name])
+
 		// The producer adds the idempotency key. A consumer could take a second such header for it.
-		switch value := headers[name]; {
+		switch {
+		case !valid:
+			return record, fmt.Errorf(`the header %.100q must be a string, or {"base64": "..."} with standard base64`, name)
 		case !strings.EqualFold(name, s.topic.Header):
-			record.Headers = append(record.Headers, producer.Header{Key: name, Value: []byte(value)})
-		case value != row.IdempotencyKey:
+			record.Headers = append(record.Headers, producer.Header{Key: name, Value: value})
+		case string(value) != row.IdempotencyKey:
 			return record, fmt.Errorf("the header %s differs from the row's idempotency_key", name)
 		}
 	}
 	return record, nil
+}
+
+// headerValue decodes a string or {"base64": "..."}.
+func headerValue(encoded json.RawMessage) (value []byte, valid bool) {
+	var text *string
+	if json.Unmarshal(encoded, &text) == nil && text != nil {
+		return []byte(*text), true
+	}
+
+	var binary map[string][]byte
+	err := json.Unmarshal(encoded, &binary)
+	return binary["base64"], err == nil && len(binary) == 1 && binary["base64"] != nil
 }
 
 func newDelivery(receipt producer.Receipt, err error) Delivery {
@@ -148,6 +172,8 @@ func newDelivery(receipt producer.Receipt, err error) Delivery {
 		return Delivery{Conflict: true}
 	case receipt.ConflictUnknown:
 		return Delivery{Err: errConflictUnknown}
+	case err == nil && !receipt.Duplicate:
+		return Delivery{Stored: &Position{Partition: receipt.Partition, Offset: receipt.Offset}}
 	}
 
 	invalid := errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.RecordListTooLarge) || errors.Is(err, kerr.InvalidRecord)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync/atomic"
@@ -26,12 +27,14 @@ type worker struct {
 	failed    chan struct{}          // signals to the keeper that the worker has dropped its permit
 
 	// Only run uses the other fields.
-	problems    problemLog
-	sender      Sender // nil until it is needed
-	senderTopic Topic  // without its Window
-	mode        sendMode
-	rowsMax     int // of a round; it doubles with each send that succeeds
-	fairness    fairness
+	problems problemLog
+	sender   Sender // nil until it is needed
+	target   Target // of the sender
+	mode     sendMode
+	rowsMax  int // of a round; it doubles with each send that succeeds
+	fairness fairness
+	chain    chain
+	locks    problemLog
 }
 
 // sendMode says how a worker sends its next rows.
@@ -54,6 +57,7 @@ func newWorker(r *Relay, topic string) *worker {
 		woken:    make(chan struct{}, 1),
 		failed:   make(chan struct{}, 1),
 		problems: problemLog{log: log, now: r.cfg.Now, failing: "failed to send rows; they stay pending", recovered: "rows are being sent again"},
+		locks:    problemLog{log: log, now: r.cfg.Now, failing: "some rows have to wait", recovered: "no row is locked"},
 		rowsMax:  roundRowsMax,
 	}
 }
@@ -65,11 +69,11 @@ func (w *worker) wake() bool {
 }
 
 // fault returns why the last round has failed, if it has.
-func (w *worker) fault() store.Fault {
+func (w *worker) fault() string {
 	if text := w.lastFault.Load(); text != nil {
-		return store.Fault{Text: *text}
+		return *text
 	}
-	return store.Fault{}
+	return ""
 }
 
 // run starts rounds until ctx ends. Only the end of roundCtx interrupts one.
@@ -112,6 +116,7 @@ func (w *worker) noteRound(err error) {
 	}
 
 	w.fairness.skipped = nil
+	w.chain = chain{}
 	w.permit.Store(nil)
 	workqueue.Signal(w.failed)
 }
@@ -120,26 +125,53 @@ func (w *worker) noteRound(err error) {
 func (w *worker) round(ctx context.Context, p *permit) (more bool, err error) {
 	began := w.cfg.Now()
 	skipping := w.fairness.skipped != nil
-	rows, release, err := w.read(ctx, p.topic)
+	limit := w.fairness.limit()
+	rowsMax := min(w.rowsMax, limit.rows())
+
+	rows, release, err := w.read(ctx, p.topic, rowsMax)
 	if err != nil {
 		return false, err
 	}
 	defer release()
 
-	full := len(rows) == w.rowsMax || len(rows) > 0 && rows[len(rows)-1].Omitted
+	read := len(rows)
+	full := read == rowsMax || read > 0 && rows[read-1].Omitted
+
+	rows, held, locked, err := w.skipLocked(ctx, p, rows)
+	if err != nil {
+		return false, err
+	}
+	free := len(rows)
 
 	// These outcomes come first, because the later rows of their record keys are about to be sent.
 	rows, err = w.setAside(ctx, p, rows)
 	if err != nil {
 		return false, err
 	}
+	aside := free - len(rows)
 
 	rows, busy := limitKeys(rows)
-	w.fairness.noteRead(began, w.cfg.Now(), full, busy)
+	if used := len(rows) + aside + locked; full || used < read {
+		limit.noteUsed(used)
+	}
+	w.fairness.noteRead(began, w.cfg.Now(), full, append(held, busy...))
+
+	// A locked row must not be the only one that a probing round sees.
+	if locked > 0 {
+		w.locks.note(errLocked)
+		if len(rows) == 0 {
+			w.rowsMax = min(2*w.rowsMax, roundRowsMax)
+		}
+	} else if !skipping {
+		w.locks.note(nil)
+	}
+	if w.mode == probing && len(rows) > 1 {
+		rows = rows[:1]
+	}
 
 	err = w.deliver(ctx, p, rows)
-	unfinished := len(rows) > 0 && w.mode == probing
-	return full || skipping || len(busy) > 0 || unfinished, err
+	unfinished := full || len(busy) > 0 || len(rows) > 0 && w.mode == probing || free > len(rows)+aside
+	return free > 0 && unfinished || skipping || w.fairness.skipped != nil, err
 }
 
 // deliver starts, sends and marks rows, one chunk after the other, until one fails. While a chunk
@@ -147,7 +179,7 @@ func (w *worker) round(ctx context.Context, p *permit) (more bool, err error) {
 func (w *worker) deliver(ctx context.Context, p *permit, rows []store.Row) error {
 	var starting, marking errgroup.Group
 	start := func(chunk []store.Row) {
-		starting.Go(func() error { return w.cfg.Store.Start(ctx, p.destination, chunk) })
+		starting.Go(func() error { return w.cfg.Store.Start(ctx, p.state, chunk) })
 	}
 
 	chunks := slices.Collect(slices.Chunk(rows, chunkRowsMax))
@@ -167,8 +199,15 @@ func (w *worker) deliver(ctx context.Context, p *permit, rows []store.Row) error
 		var results map[store.Result][]store.Row
 		results, sendErr = w.send(ctx, p, chunk)
 
+		// The rows stay pending unless it is certain that no earlier one was lost.
+		last, err := w.takeLastRecords(ctx, p)
+		if err != nil {
+			sendErr = cmp.Or(sendErr, err)
+			break
+		}
+
 		markErr := marking.Wait()
-		marking.Go(func() error { return w.mark(ctx, p, results) })
+		marking.Go(func() error { return w.mark(ctx, p, results, last) })
 		if sendErr != nil || w.mode == probing || markErr != nil {
 			break
 		}
@@ -176,17 +215,29 @@ func (w *worker) deliver(ctx context.Context, p *permit, rows []store.Row) error
 	return cmp.Or(sendErr, starting.Wait(), marking.Wait())
 }
 
+// takeLastRecords returns the last records that the worker has stored since the previous call, if
+// the topic still has those before them.
+func (w *worker) takeLastRecords(ctx context.Context, p *permit) (store.Records, error) {
+	last, breaks := w.chain.take()
+	absent, err := absentWitnesses(ctx, w.cfg.Cluster, p.topic, p.state.Now, breaks)
+	if len(absent) > 0 {
+		return nil, fmt.Errorf("partition %d no longer has a record that it has acknowledged", absent[0].partition)
+	}
+	return last, err
+}
+
 // read returns the next rows. The caller calls release when it no longer holds them, unless err is
 // set.
-func (w *worker) read(ctx context.Context, topic Topic) (rows []store.Row, release func(), err error) {
-	selection := store.Selection{Topic: w.topic, RowsMax: w.rowsMax, BytesMax: roundBytesMax, SkippedKeys: w.fairness.skipped}
+func (w *worker) read(ctx context.Context, topic Topic, rowsMax int) (rows []store.Row, release func(), err error) {
+	selection := store.Selection{Topic: w.topic, RowsMax: rowsMax, BytesMax: roundBytesMax, SkippedKeys: w.fairness.skipped}
 	for {
 		reserved := min(selection.BytesMax, relayBytesMax/2)
-		if err := w.memory.Acquire(ctx, reserved); err != nil {
+		if err := w.shared.memory.Acquire(ctx, reserved); err != nil {
 			return nil, nil, err
 		}
-		if rows, err = w.cfg.Store.Read(ctx, selection); err != nil {
-			w.memory.Release(reserved)
+		rows, err = withoutUnreadableRows(ctx, w.Relay, func() ([]store.Row, error) { return w.cfg.Store.Read(ctx, selection) })
+		if err != nil {
+			w.shared.memory.Release(reserved)
 			return nil, nil, err
 		}
 
@@ -197,15 +248,45 @@ func (w *worker) read(ctx context.Context, topic Topic) (rows []store.Row, relea
 				used = min(used+row.Bytes, reserved)
 			}
 		}
-		w.memory.Release(reserved - used)
+		w.shared.memory.Release(reserved - used)
 
 		if len(rows) == 0 || !rows[0].Omitted || topic.verdict(rows[0]).Outcome != store.Pending {
-			return rows, func() { w.memory.Release(used) }, nil
+			return rows, func() { w.shared.memory.Release(used) }, nil
 		}
 
 		// The first row is larger than a round, and the topic accepts it.
 		selection.BytesMax = rows[0].Bytes
 	}
+}
+
+var errLocked = errors.New("an open transaction has locked a pending row, which holds up the later rows of its record key")
+
+// skipLocked is holdBack for the rows that the relay could not mark. It also counts those.
+func (w *worker) skipLocked(ctx context.Context, p *permit, rows []store.Row) (kept []store.Row, held [][]byte, locked int, err error) {
+	var doubtful []store.Row
+	isLocked := make(map[store.RowID]bool)
+	for _, row := range rows {
+		if row.MayBeLocked {
+			doubtful = append(doubtful, row)
+			isLocked[row.ID] = true
+		}
+	}
+
+	if doubtful != nil {
+		unlocked, err := w.cfg.Store.Unlocked(ctx, p.state.Destination, doubtful)
+		if err != nil {
+			return nil, nil, 0, err
+		}
+		for _, id := range unlocked {
+			delete(isLocked, id)
+		}
+	}
+
+	if len(isLocked) == 0 {
+		return rows, nil, 0, nil
+	}
+	kept, held = holdBack(rows, func(row store.Row) bool { return isLocked[row.ID] })
+	return kept, held, len(isLocked), nil
 }
 
 // setAside marks the rows that must not be sent, and returns those that can be.
@@ -231,14 +312,14 @@ func (w *worker) setAside(ctx context.Context, p *permit, rows []store.Row) ([]s
 	if current.BytesMax != p.topic.BytesMax {
 		return nil, store.ErrChanged
 	}
-	return rows, w.mark(ctx, p, results)
+	return rows, w.mark(ctx, p, results, nil)
 }
 
 // send sends rows until one fails, and returns them by their results. The error is nil if the
 // failure was the fault of a row, which the next rounds then find.
 func (w *worker) send(ctx context.Context, p *permit, rows []store.Row) (map[store.Result][]store.Row, error) {
 	results := make(map[store.Result][]store.Row)
-	if err := w.openSender(p.topic); err != nil {
+	if err := w.openSender(p.topic.Target); err != nil {
 		return results, err
 	}
 
@@ -246,12 +327,18 @@ func (w *worker) send(ctx context.Context, p *permit, rows []store.Row) (map[sto
 	// settings.
 	alone := w.mode == probing
 
+	w.chain.continueFrom(p.state)
+
 	var failed bool
 	var fault error
 	for _, wave := range waves(rows) {
 		for i, delivery := range w.sender.Send(ctx, wave, p.until) {
 			result := delivery.result(alone)
 			results[result] = append(results[result], wave[i])
+
+			if at := delivery.Stored; at != nil {
+				w.chain.add(at.Partition, store.Record{Offset: at.Offset, IdempotencyKey: wave[i].IdempotencyKey, Time: p.state.Now})
+			}
 
 			failed = failed || delivery.Err != nil
 			if !delivery.Invalid {
@@ -273,8 +360,8 @@ func (w *worker) send(ctx context.Context, p *permit, rows []store.Row) (map[sto
 }
 
 // mark stores the outcomes of rows, and logs those that need an operator.
-func (w *worker) mark(ctx context.Context, p *permit, results map[store.Result][]store.Row) error {
-	marked, err := w.cfg.Store.Mark(ctx, p.destination, results)
+func (w *worker) mark(ctx context.Context, p *permit, results map[store.Result][]store.Row, last store.Records) error {
+	marked, err := w.cfg.Store.Mark(ctx, p.state, results, last)
 	for outcome, count := range marked {
 		w.counters.add(w.topic, outcome, count)
 	}
@@ -289,19 +376,18 @@ func (w *worker) mark(ctx context.Context, p *permit, results map[store.Result][
 }
 
 // openSender makes w.sender one for the topic's current IDs and settings.
-func (w *worker) openSender(topic Topic) error {
-	topic.Window = 0
-	if w.sender != nil && w.senderTopic == topic {
+func (w *worker) openSender(target Target) error {
+	if w.sender != nil && w.target == target {
 		return nil
 	}
 	w.closeSender()
 
-	sender, err := w.cfg.Cluster.NewSender(topic)
+	sender, err := w.cfg.Cluster.NewSender(target)
 	if err != nil {
 		return err
 	}
 	w.sender = sender
-	w.senderTopic = topic
+	w.target = target
 	return nil
 }
 

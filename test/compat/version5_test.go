@@ -124,11 +124,15 @@ func (c checker) checkOutbox(restored bool) {
 	c.equal("records of "+compat.OutboxTopic, c.readMirror(compat.OutboxTopic, int64(len(values))), values)
 }
 
-// loadOutbox creates the tables. The database's clock cannot be turned back like those of the brokers, so
-// the rows' times are moved forward instead.
+// loadOutbox creates and upgrades the tables. The database's clock cannot be turned back like those of
+// the brokers, so the rows' times are moved forward instead.
 func (c checker) loadOutbox(db *pgx.Conn) {
 	if _, err := db.Exec(c.ctx, strings.Join(c.want.Version5.Outbox.Dump, "\n")); err != nil {
 		c.Fatalf("load the dump: %v", err)
+	}
+
+	if _, err := db.Exec(c.ctx, c.outboxTable().Upgrade()); err != nil {
+		c.Fatalf("upgrade the tables: %v", err)
 	}
 
 	const shift = "UPDATE oncemq_outbox SET created_at = created_at + $1, first_sent_at = first_sent_at + $1, done_at = done_at + $1"
@@ -137,17 +141,21 @@ func (c checker) loadOutbox(db *pgx.Conn) {
 	}
 }
 
-func (c checker) startRelay(url string) (stop func()) {
+func (c checker) outboxTable() store.Table {
 	table, err := store.ParseTable(store.DefaultTable)
 	if err != nil {
 		c.Fatal(err)
 	}
-	db, err := store.Open(url, table)
+	return table
+}
+
+func (c checker) startRelay(url string) (stop func()) {
+	db, err := store.Open(url)
 	if err != nil {
 		c.Fatal(err)
 	}
 	relay := outbox.NewRelay(outbox.Config{
-		Store: db, Cluster: outbox.Brokers{Admin: c.newAdmin(), Addresses: c.client.Addrs(), Now: time.Now},
+		Store: db.Store(c.outboxTable()), Cluster: outbox.Brokers{Admin: c.newAdmin(), Addresses: c.client.Addrs(), Now: time.Now},
 		Name: "relay", PollInterval: 20 * time.Millisecond, Keep: time.Hour,
 		Logger: slog.New(slog.NewTextHandler(c.Output(), nil)), Now: time.Now,
 	})

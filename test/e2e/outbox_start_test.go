@@ -49,13 +49,13 @@ func TestOutboxRejectsWrongSetup(t *testing.T) {
 	s := newShop(t, sharedBroker(t).Addr())
 	s.createNamedOutbox("newer")
 	s.createNamedOutbox("half")
-	s.exec(`COMMENT ON TABLE newer IS 'OnceMQ outbox, schema version 2'; DROP TABLE half_topics; CREATE TABLE other ()`)
+	s.exec(`COMMENT ON TABLE newer IS 'OnceMQ outbox, schema version 3'; DROP TABLE half_topics; CREATE TABLE other ()`)
 
 	for _, command := range databaseCommands {
 		s.expect(exitFailure, "PGDATABASE=missing "+command, `database "missing" does not exist`)
 		s.expect(exitFailure, "PGUSER=missing "+command, `role "missing" does not exist`)
 		s.expect(exitFailure, command+" --table 'No such'", `has no table "No such"`, "`oncemq outbox schema --table 'No such'`")
-		s.expect(exitFailure, command+" --table newer", `has schema version "2", and this release needs version 1`)
+		s.expect(exitFailure, command+" --table newer", `has schema version "3", and this release needs version 2`)
 		s.expect(exitFailure, command+" --table half", `has no table "half_topics"`)
 		s.expect(exitFailure, command+" --table other", "is not an outbox")
 		s.expect(exitUsage, command+" --db mysql://$PGHOST:$PGPORT/shop", "--db: invalid database URL")

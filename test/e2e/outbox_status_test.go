@@ -26,11 +26,13 @@ func (s *shop) advised(status, pattern string, placeholders ...string) string {
 	return strings.NewReplacer(placeholders...).Replace(match[len(match)-1])
 }
 
+var newKey = regexp.MustCompile(`resent-[0-9a-f]+`)
+
 // runAdvisedSQL gives psql the statement below the line that begins with a text. It must change one
 // row.
 func (s *shop) runAdvisedSQL(status, text, topic, key string) {
 	s.t.Helper()
-	s.save("advice.sql", s.advised(status, "(?m)^"+text+".*\n(.*)", "TOPIC", topic, "KEY", key, "NEW", key+"2"))
+	s.save("advice.sql", s.advised(status, "(?m)^"+text+".*\n(.*)", "TOPIC", topic, "KEY", key, "NEW", newKey.FindString(status)))
 	if out := s.expect(0, "cat advice.sql"+intoPsql); out != "UPDATE 1\n" && out != "DELETE 1\n" {
 		s.t.Fatalf("the advice %q gave %q, want one changed row", text, out)
 	}
@@ -64,13 +66,18 @@ func TestOutboxStatusAdviceResolvesFailedRows(t *testing.T) {
 		`{"idempotency_key":"large","outcome":"rejected","detail":"the row is larger than the topic's max.message.bytes=2000"}`)
 	status := s.expect(exitFailure, command, "4 rows failed", "the outbox has a problem in 1 topic")
 
-	s.expect(0, s.advised(status, "(?m)^conflict: .*`(.*)`", "TOPIC", topic, "KEY", "taken"), "OFFSET", "\n0          0  ")
+	s.expect(0, s.advised(status, "(?m)^conflict: .*?`(.*?)`", "TOPIC", topic, "KEY", "taken"), "OFFSET", "\n0          0  ")
+
+	// An operator follows this remedy and that of `key conflicts`, and the payment is stored once.
+	position := s.advised(s.expect(0, "oncemq key conflicts --json "+topic), `"position":(\d+)`)
+	resent := newKey.FindString(s.expect(0, "oncemq key resend --force --json "+topic+" "+position))
+	s.expect(exitFailure, command+" --json", `"new_idempotency_key":"`+resent+`"`)
 	s.runAdvisedSQL(status, "conflict: ", topic, "taken")
-	s.awaitRows("taken2=sent large=rejected lost=unknown stored=unknown")
+	s.awaitRows(resent + "=sent large=rejected lost=unknown stored=unknown")
 
 	s.exec(`UPDATE @outbox SET value = 'small' WHERE idempotency_key = 'large'`)
 	s.runAdvisedSQL(status, "rejected: ", topic, "large")
-	s.awaitRows("taken2=sent large=sent lost=unknown stored=unknown")
+	s.awaitRows(resent + "=sent large=sent lost=unknown stored=unknown")
 
 	for key, want := range map[string]string{"stored": "stored\n", "lost": ""} {
 		search := s.advised(status, "(?m)^unknown: .*?`(oncemq consume .*?)`", "TOPIC", topic, "KEY", key)
@@ -80,11 +87,11 @@ func TestOutboxStatusAdviceResolvesFailedRows(t *testing.T) {
 	}
 	s.runAdvisedSQL(status, "unknown: ", topic, "lost")
 	s.runAdvisedSQL(status, "If the topic has", topic, "stored")
-	s.awaitRows("taken2=sent large=sent lost=sent stored=sent")
+	s.awaitRows(resent + "=sent large=sent lost=sent stored=sent")
 
 	s.exec(`UPDATE @outbox SET outcome = 'unknown' WHERE idempotency_key = 'stored'`)
 	s.runAdvisedSQL(status, "To dismiss", topic, "stored")
-	s.awaitRows("taken2=sent large=sent lost=sent")
+	s.awaitRows(resent + "=sent large=sent lost=sent")
 
 	s.expect(0, command, "ok")
 	s.wantRecords(topic, "taken stored other small lost")
@@ -140,9 +147,9 @@ func TestOutboxStatusFailsForOverdueRows(t *testing.T) {
 	s.awaitRows("a=sent b=sent")
 	s.expect(0, "oncemq outbox status --json", `"pending":0,"oldest_pending_ms":0,`, `"healthy":true`, fmt.Sprintf(":%d:", relay.pid()))
 
-	// A relay that stops gives up its leases.
+	// A relay that stops gives up its leases, and nobody would notice a loss in the topic.
 	relay.stop()
-	if out := s.expect(0, "oncemq outbox status --json"); strings.Contains(out, `"relay"`) {
+	if out := s.expect(exitFailure, "oncemq outbox status --json", "no relay serves the topic"); strings.Contains(out, `"relay"`) {
 		t.Errorf("status after the relay has stopped = %s, want no relay", out)
 	}
 }

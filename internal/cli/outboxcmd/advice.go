@@ -23,8 +23,9 @@ func advice(table store.Table, list []topicStatus) (lines []string) {
 
 	if total.Conflict > 0 {
 		add("conflict: Compare the row with the stored record, whose offset is in `oncemq key get TOPIC KEY`. "+
-			"If the row is another payment, give it a new idempotency key:",
-			fmt.Sprintf("UPDATE %s SET idempotency_key = 'NEW', first_sent_at = NULL, %s %s", table.Outbox(), pending, row))
+			"If the row is another payment, give it the new idempotency key from the table above. `oncemq key resend` uses "+
+			"the same one, so the payment is stored once even if both are done:",
+			fmt.Sprintf("UPDATE %s SET idempotency_key = 'NEW', %s %s", table.Outbox(), pending, row))
 	}
 	if total.Rejected > 0 {
 		add("rejected: Correct the row or the topic's settings, and then send the row again:",

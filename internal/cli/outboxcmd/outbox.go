@@ -3,12 +3,8 @@
 package outboxcmd
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"io"
-	"os"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -40,17 +36,25 @@ users can see a command line. With PGHOST, PGDATABASE or PGSERVICE, --db is opti
 }
 
 func schemaCommand() *cobra.Command {
+	var name string
+	var upgrade, repairIDs bool
 	cmd := &cobra.Command{
 		Use:   "schema",
-		Short: "Print the SQL that creates the outbox's tables",
+		Short: "Print the SQL that creates, upgrades or repairs the outbox's tables",
 		Long: `Print the SQL that creates the outbox table, and a small table for the relay's state. Add it to the
-application's migrations. The relay never changes the schema.`,
+application's migrations. The relay never changes the schema.
+
+The SQL of --upgrade and --repair-ids must run as the owner of the tables. Relays may keep running.`,
 		Example: `  oncemq outbox schema | psql --single-transaction -v ON_ERROR_STOP=1 -f - postgres://app@db/shop
-  oncemq outbox schema --table billing.outbox > migrations/0042_outbox.sql`,
+  oncemq outbox schema --table billing.outbox > migrations/0042_outbox.sql
+  oncemq outbox schema --upgrade > migrations/0057_outbox_upgrade.sql`,
 		Args: cmdutil.NoArguments,
 	}
-	var name string
-	addTableFlag(cmd, &name)
+	flags := cmd.Flags()
+	flags.StringVar(&name, "table", store.DefaultTable, tableUsage)
+	flags.BoolVar(&upgrade, "upgrade", false, "print the SQL that upgrades tables of schema version 1")
+	flags.BoolVar(&repairIDs, "repair-ids", false, "print the SQL that corrects the sequence of the IDs, and numbers the pending rows by created_at")
+	_ = cmd.RegisterFlagCompletionFunc("table", cobra.NoFileCompletions)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		table, err := cmdutil.ParseFlag("--table", name, store.ParseTable)
@@ -58,47 +62,18 @@ application's migrations. The relay never changes the schema.`,
 			return err
 		}
 
-		_, err = io.WriteString(cmdutil.EnvOf(cmd).Out, table.Schema())
+		sql := table.Schema()
+		switch {
+		case upgrade && repairIDs:
+			return errors.New("--upgrade and --repair-ids cannot be combined")
+		case upgrade:
+			sql = table.Upgrade()
+		case repairIDs:
+			sql = table.RepairIDs()
+		}
+
+		_, err = io.WriteString(cmdutil.EnvOf(cmd).Out, sql)
 		return cmdutil.Failed(err)
 	}
 	return cmd
-}
-
-func addTableFlag(cmd *cobra.Command, name *string) {
-	cmd.Flags().StringVar(name, "table", store.DefaultTable, "the outbox table, `[SCHEMA.]NAME`, without quotes; case matters")
-	_ = cmd.RegisterFlagCompletionFunc("table", cobra.NoFileCompletions)
-}
-
-// databaseFlags are --db and --table.
-type databaseFlags struct{ url, table string }
-
-func (f *databaseFlags) add(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.url, "db", "", "connect to the PostgreSQL database at `URL`")
-	_ = cmd.RegisterFlagCompletionFunc("db", cobra.NoFileCompletions)
-	addTableFlag(cmd, &f.table)
-}
-
-// open returns a store that has not connected yet. Its errors are usage errors.
-func (f *databaseFlags) open() (*store.Store, error) {
-	isSet := func(variable string) bool { return os.Getenv(variable) != "" }
-	if f.url == "" && !slices.ContainsFunc([]string{"PGHOST", "PGDATABASE", "PGSERVICE"}, isSet) {
-		return nil, errors.New("--db is required, unless PGHOST, PGDATABASE or PGSERVICE is set")
-	}
-
-	table, err := cmdutil.ParseFlag("--table", f.table, store.ParseTable)
-	if err != nil {
-		return nil, err
-	}
-
-	db, err := store.Open(f.url, table)
-	if err != nil {
-		return nil, fmt.Errorf("--db: %w", err)
-	}
-	return db, nil
-}
-
-// check is store.Check with a message on the terminal while it waits.
-func check(ctx context.Context, env cmdutil.Env, db *store.Store) error {
-	defer env.Reporter().Watch(cmdutil.Waiting("the database"))()
-	return db.Check(ctx)
 }

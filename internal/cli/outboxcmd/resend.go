@@ -1,6 +1,7 @@
 package outboxcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,12 +35,14 @@ func resendCommand() *cobra.Command {
 command connects to. A running relay then sends them, and the topic drops those that it already has. Use it
 after a restore or an accepted loss, or for a topic that was created again. A promotion does not need it.
 
-TIME is 2026-01-31T15:04Z, a local time, or -2h for two hours ago by the database's clock. Choose a time
-well before the loss, such as ten minutes before the start of the last backup. -0s sends nothing again.
-After a promotion that no relay has seen yet, the rows that the standby may lack are always included.
+TIME is 2026-01-31T15:04Z, a time as psql prints it, a local time, or -2h for two hours ago by the database's
+clock. Choose a time well before the loss, such as ten minutes before the start of the last backup.
+-0s sends nothing again. After a promotion that no relay has seen yet, the rows that the standby may
+lack are always included.
 
 A row that was first sent before the topic's window for idempotency keys is not sent, because it could be
-stored twice. It gets the outcome "unknown". --force sends such rows too, and those that are unknown already.
+stored twice. It gets the outcome "unknown". So does one from before a promotion that lacked idempotency keys.
+--force sends such rows too, and those that are unknown already.
 
 ` + cmdutil.ConfirmHelp + "\n\n" + cmdutil.ClientHelp,
 		Example: `  oncemq outbox resend --db postgres://relay@db/shop --since 2026-01-31T02:50Z
@@ -47,7 +50,7 @@ stored twice. It gets the outcome "unknown". --force sends such rows too, and th
 		Args: cmdutil.NoArguments,
 	}
 	client := cmdutil.ClientFlags(cmd)
-	database.add(cmd)
+	database.add(cmd, store.DefaultTable)
 	flags := cmd.Flags()
 	flags.StringVar(&o.since, "since", "", "resend the rows that were sent at or after `TIME`")
 	topics := cmdutil.TopicsFlag(cmd, "resend only to `TOPIC`; may be repeated (default: all topics of the outbox)")
@@ -64,7 +67,7 @@ stored twice. It gets the outcome "unknown". --force sends such rows too, and th
 		}
 		o.topics = topics(nil)
 
-		db, err := database.open()
+		db, err := database.open(cmd)
 		if err != nil {
 			return err
 		}
@@ -78,20 +81,22 @@ stored twice. It gets the outcome "unknown". --force sends such rows too, and th
 
 // plannedResend is what the command will do to one topic.
 type plannedResend struct {
-	store.Resend
+	outbox.Resend
 	store.ResendCount
+	name string // of the topic, and of its table if there are several
 }
 
-func (o resendOptions) run(ctx context.Context, env cmdutil.Env, db *store.Store, cluster outbox.Cluster) error {
-	if err := check(ctx, env, db); err != nil {
-		return err
-	}
-
-	since, err := o.sinceTime(ctx, db)
+func (o resendOptions) run(ctx context.Context, env cmdutil.Env, db database, cluster outbox.Cluster) error {
+	stores, err := db.stores(ctx, env)
 	if err != nil {
 		return err
 	}
-	plan, err := o.plan(ctx, db, cluster, since)
+
+	since, err := o.sinceTime(ctx, db.Database)
+	if err != nil {
+		return err
+	}
+	plan, err := o.plan(ctx, env, stores, cluster, since)
 	if err != nil {
 		return err
 	}
@@ -107,11 +112,11 @@ func (o resendOptions) run(ctx context.Context, env cmdutil.Env, db *store.Store
 	}
 
 	for _, p := range plan {
-		rows, _, err := db.Resend(ctx, p.Resend)
+		rows, _, err := p.Run(ctx)
 		if err != nil {
-			return fmt.Errorf("topic %s: %w; run the command again", p.From.Topic, err)
+			return fmt.Errorf("topic %s: %w; run the command again", p.name, err)
 		}
-		if err := escape.Linef(env.Out, "%s: made %s pending", p.From.Topic, humanize.Count(rows, "row")); err != nil {
+		if err := escape.Linef(env.Out, "%s: made %s pending", p.name, humanize.Count(rows, "row")); err != nil {
 			return err
 		}
 	}
@@ -119,7 +124,7 @@ func (o resendOptions) run(ctx context.Context, env cmdutil.Env, db *store.Store
 }
 
 // sinceTime returns the value of --since by the database's clock.
-func (o resendOptions) sinceTime(ctx context.Context, db *store.Store) (time.Time, error) {
+func (o resendOptions) sinceTime(ctx context.Context, db *store.Database) (time.Time, error) {
 	now, err := db.Now(ctx)
 	if err != nil {
 		return now, err
@@ -133,55 +138,46 @@ func (o resendOptions) sinceTime(ctx context.Context, db *store.Store) (time.Tim
 	return since, err
 }
 
-func (o resendOptions) plan(ctx context.Context, db *store.Store, cluster outbox.Cluster, since time.Time) (plan []plannedResend, err error) {
-	destinations, err := db.Destinations(ctx, outbox.TopicsMax)
-	if err != nil {
-		return nil, err
+func (o resendOptions) plan(ctx context.Context, env cmdutil.Env, stores []*store.Store, cluster outbox.Cluster, since time.Time) (plan []plannedResend, _ error) {
+	for _, db := range stores {
+		if err := db.Check(ctx); err != nil {
+			return nil, err
+		}
+		destinations, err := db.Destinations(ctx, outbox.TopicsMax)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, d := range destinations {
+			// A topic that has no IDs yet gets them only if it is named.
+			if !slices.Contains(o.topics, d.Topic) && (len(o.topics) > 0 || d.IDs == store.IDs{}) {
+				continue
+			}
+
+			p := plannedResend{name: d.Topic}
+			if len(stores) > 1 {
+				p.name += " of " + db.Table().String()
+			}
+			if p.Resend, err = outbox.PlanResend(ctx, db, cluster, d.Topic, since, env.Now); err == nil {
+				p.Force = o.force
+				p.ResendCount, err = p.Count(ctx)
+			}
+			if err != nil {
+				return nil, fmt.Errorf("topic %s: %w\nnothing was changed; --topic selects other topics", p.name, err)
+			}
+			plan = append(plan, p)
+		}
 	}
-	destinations = slices.DeleteFunc(destinations, func(d store.Destination) bool {
-		return d.IDs == store.IDs{} || len(o.topics) > 0 && !slices.Contains(o.topics, d.Topic)
-	})
 
 	for _, name := range o.topics {
-		if !slices.ContainsFunc(destinations, func(d store.Destination) bool { return d.Topic == name }) {
+		if !slices.ContainsFunc(plan, func(p plannedResend) bool { return p.From.Topic == name }) {
 			return nil, fmt.Errorf("the outbox has sent no rows to topic %s", name)
 		}
 	}
-	if len(destinations) == 0 {
+	if len(plan) == 0 {
 		return nil, errors.New("the outbox has sent no rows")
 	}
-
-	for _, d := range destinations {
-		p, err := o.planTopic(ctx, db, cluster, d, since)
-		if err != nil {
-			return nil, fmt.Errorf("topic %s: %w\nnothing was changed; --topic selects other topics", d.Topic, err)
-		}
-		plan = append(plan, p)
-	}
 	return plan, nil
-}
-
-func (o resendOptions) planTopic(ctx context.Context, db *store.Store, cluster outbox.Cluster, d store.Destination, since time.Time) (p plannedResend, err error) {
-	topic, err := cluster.Inspect(ctx, d.Topic)
-	if err != nil {
-		return p, err
-	}
-	promotion, err := cluster.Promotion(ctx, d.Topic) // fails for a mirror
-	if err != nil {
-		return p, err
-	}
-
-	// Once the new IDs are stored, no relay follows the promotion, so this resend must include its
-	// rows. An error only means that --since is all that is known.
-	if topic.IDs() != d.IDs {
-		if missing, _ := outbox.MissingSince(d, topic.IDs(), promotion); missing != nil && missing.Before(since) {
-			since = *missing
-		}
-	}
-
-	p.Resend = store.Resend{From: d, To: topic.IDs(), Since: &since, Force: o.force}
-	p.ResendCount, err = db.CountResend(ctx, p.Resend, topic.AgeMax())
-	return p, err
 }
 
 func (o resendOptions) printPlan(env cmdutil.Env, plan []plannedResend) error {
@@ -189,12 +185,12 @@ func (o resendOptions) printPlan(env cmdutil.Env, plan []plannedResend) error {
 		if from == to {
 			return to
 		}
-		return from + " -> " + to
+		return cmp.Or(from, "none") + " -> " + to
 	}
 
 	table := cmdutil.NewTable("TOPIC", "ROWS", "SINCE", "CLUSTER ID", "TOPIC ID")
 	for _, p := range plan {
-		table.Add(p.From.Topic, p.Rows, p.Since.UTC().Format(time.RFC3339),
+		table.Add(p.name, p.Rows, p.Since.UTC().Format(time.RFC3339),
 			change(p.From.IDs.Cluster, p.To.Cluster), change(p.From.IDs.Topic, p.To.Topic))
 	}
 	if err := table.Print(env.Out); err != nil {
@@ -208,15 +204,18 @@ func (o resendOptions) printPlan(env cmdutil.Env, plan []plannedResend) error {
 
 	reporter := env.Reporter()
 	for _, p := range plan {
-		if p.Rows == 0 && p.From.IDs != p.To {
-			reporter.Printf("warning: topic %s has other IDs, and no row was sent since that time; choose an earlier one if it lacks records", p.From.Topic)
+		if p.Lacking != "" {
+			reporter.Printf("warning: topic %s also lacks the key %q of a row that was sent before that time; choose an earlier one, "+
+				"or that row and others stay missing", p.name, p.Lacking)
+		} else if p.Rows == 0 && p.From.IDs != p.To && p.From.IDs != (store.IDs{}) {
+			reporter.Printf("warning: topic %s has other IDs, and no row was sent since that time; choose an earlier one if it lacks records", p.name)
 		}
 		if p.Old > 0 {
-			reporter.Printf("warning: topic %s may have forgotten the keys of %s; %s", p.From.Topic, humanize.Count(p.Old, "row"), fate)
+			reporter.Printf("warning: topic %s may have forgotten the keys of %s; %s", p.name, humanize.Count(p.Old, "row"), fate)
 		}
 		if p.DeletedUntil != nil {
 			reporter.Printf("warning: the rows of topic %s up to %s have been deleted, and cannot be sent again; "+
-				"`oncemq outbox status` will fail until you confirm that", p.From.Topic, p.DeletedUntil.UTC().Format(time.RFC3339))
+				"`oncemq outbox status` will fail until you confirm that", p.name, p.DeletedUntil.UTC().Format(time.RFC3339))
 		}
 	}
 	return nil

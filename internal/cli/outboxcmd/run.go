@@ -40,9 +40,12 @@ restart it at any time, or run two. The second takes a topic over within seconds
 The relay waits for a database or a cluster that is down. The rows of a topic stay pending while it is
 missing, lacks idempotency keys or denies access, and other topics go on. It logs to stderr.
 
+With --all-tables, as for one schema for each tenant, it also serves the tables that are created later.
+Otherwise it logs the other outbox tables whose rows no relay sends.
+
 After the promotion of a standby, start the relay with the standby's addresses. It then sends the rows
-again that the standby may lack. If a topic's IDs have changed in any other way, as after a restore, its
-rows wait for "oncemq outbox resend".
+again that the standby may lack. If a topic's IDs have changed in any other way, as after a restore, or
+if it has lost records, its rows wait for "oncemq outbox resend".
 
 Exit codes: 0 stopped by SIGINT or SIGTERM; 1 a failure that no retry can fix, such as a rejected
 login or a missing table at the start; 2 usage error.`,
@@ -51,7 +54,7 @@ login or a missing table at the start; 2 usage error.`,
 		Args: cmdutil.NoArguments,
 	}
 	client := cmdutil.ClientFlags(cmd)
-	database.add(cmd)
+	database.add(cmd, store.DefaultTable)
 	cmd.Flags().DurationVar(&o.pollInterval, "poll-interval", outbox.DefaultPollInterval,
 		"look for new rows every `DURATION`; an idle relay slows down to 250ms")
 	cmd.Flags().StringVar(&keep, "keep", "", "delete sent rows after `DURATION`; they cannot be sent again (default: never)")
@@ -70,7 +73,7 @@ login or a missing table at the start; 2 usage error.`,
 			return err
 		}
 
-		db, err := database.open()
+		db, err := database.open(cmd)
 		if err != nil {
 			return err
 		}
@@ -90,7 +93,7 @@ func parseKeep(text string) (time.Duration, error) {
 	return time.Duration(nanoseconds), nil
 }
 
-func (o runOptions) run(ctx context.Context, env cmdutil.Env, db *store.Store) error {
+func (o runOptions) run(ctx context.Context, env cmdutil.Env, db database) error {
 	log := env.Reporter().Logger()
 
 	// Wrong TLS or SASL properties are explained as in other commands.
@@ -112,8 +115,7 @@ func (o runOptions) run(ctx context.Context, env cmdutil.Env, db *store.Store) e
 	}
 	defer admin.Kafka.Close()
 
-	relay := outbox.NewRelay(outbox.Config{
-		Store:        db,
+	supervisor := outbox.NewSupervisor(db.Database, db.tables, outbox.Config{
 		Cluster:      outbox.Brokers{Admin: admin, Addresses: o.brokers.Addresses, Security: o.brokers.Security, Now: env.Now},
 		Name:         relayName(env),
 		PollInterval: o.pollInterval,
@@ -122,13 +124,13 @@ func (o runOptions) run(ctx context.Context, env cmdutil.Env, db *store.Store) e
 		Now:          env.Now,
 	})
 
-	stopMetrics, err := o.metrics.Serve(ctx, collector(ctx, db, relay), log, env.Now)
+	stopMetrics, err := o.metrics.Serve(ctx, collector(ctx, db, supervisor), log, env.Now)
 	if err != nil {
 		return err
 	}
 	defer stopMetrics()
 
-	return relay.Run(ctx)
+	return supervisor.Run(ctx)
 }
 
 // relayName has a random part, because containers can share a host name and a process ID.

@@ -15,8 +15,10 @@ import (
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/outbox"
 	"github.com/oncemq/oncemq/internal/outbox/store"
+	"github.com/oncemq/oncemq/internal/recordclient/resend"
 )
 
 // failedRowsMax limits the rows of one topic that the command lists.
@@ -34,7 +36,8 @@ func statusCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status --db URL",
 		Short: "Show the rows that are not sent, and why",
-		Long: `Show each topic's rows that are not sent. The command reads only the database.
+		Long: `Show each topic's rows that are not sent. The command reads only the database. It waits a few seconds for
+the relays' next check, and so succeeds only if all was well after it began.
 
   PENDING  Rows that have no outcome yet.
   OLDEST   Time since the first of them was inserted.
@@ -44,15 +47,16 @@ func statusCommand() *cobra.Command {
 
 A second table lists each topic's first 20 failed rows, and says how to send or dismiss them.
 
-The exit code is 1 if a row has been pending for longer than --max-age or has failed, if a topic waits for
-"oncemq outbox resend", or if a resend has needed rows that were deleted.
+The exit code is 1 if a row has been pending for longer than --max-age or has failed, if a relay reports a
+fault or none confirms a topic that was sent to, if a resend has needed rows that were deleted, or if a table
+cannot be read or lacks an index. Without --table, that holds for all outbox tables of the database.
 
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq outbox status --db postgres://relay@db/shop
   oncemq outbox status --db postgres://relay@db/shop --max-age 10s --json | jq .pending`,
 		Args: cmdutil.NoArguments,
 	}
-	database.add(cmd)
+	database.add(cmd, "")
 	cmd.Flags().DurationVar(&o.maxAge, "max-age", time.Minute, "fail if a row has been pending for longer than `DURATION`")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 
@@ -61,7 +65,7 @@ The exit code is 1 if a row has been pending for longer than --max-age or has fa
 			return err
 		}
 
-		db, err := database.open()
+		db, err := database.open(cmd)
 		if err != nil {
 			return err
 		}
@@ -73,58 +77,128 @@ The exit code is 1 if a row has been pending for longer than --max-age or has fa
 
 // topicStatus is the output of `outbox status` for one topic.
 type topicStatus struct {
+	Table string `json:"table"` // the outbox table, as --table takes it
 	store.TopicStatus
 	Healthy bool `json:"healthy"` // false if the topic makes the command exit with 1
 	// Problems are the reasons why the topic is not healthy.
 	Problems []string `json:"problems,omitempty"`
 	// FailedRows are the first 20 rows that need an operator.
-	FailedRows []store.FailedRow `json:"failed_rows,omitempty"`
+	FailedRows []failedRow `json:"failed_rows,omitempty"`
 }
 
-func (o statusOptions) run(ctx context.Context, env cmdutil.Env, db *store.Store) error {
-	if err := check(ctx, env, db); err != nil {
-		return err
-	}
-	topics, err := db.Status(ctx, outbox.TopicsMax+1)
+// failedRow is a row that needs an operator.
+type failedRow struct {
+	store.FailedRow
+	// NewIdempotencyKey is present for a conflict. It is the key that `oncemq key resend` gives the
+	// same payment.
+	NewIdempotencyKey string `json:"new_idempotency_key,omitempty"`
+}
+
+// moment is one time by two clocks.
+type moment struct{ database, own time.Time }
+
+func (o statusOptions) run(ctx context.Context, env cmdutil.Env, db database) error {
+	stores, err := db.stores(ctx, env)
 	if err != nil {
 		return err
 	}
+	began := moment{own: env.Now()}
+	if began.database, err = db.Now(ctx); err != nil {
+		return err
+	}
 
-	var list []topicStatus
+	var problems []error
 	var unhealthy int64
-	for _, t := range topics {
-		s := topicStatus{TopicStatus: t, Problems: problemsOf(t, o.maxAge)}
-		s.Healthy = len(s.Problems) == 0
-		if !s.Healthy {
-			unhealthy++
+	for i, s := range stores {
+		list, err := o.examine(ctx, env, s, began)
+		if err != nil && len(stores) > 1 {
+			err = fmt.Errorf("%s: %w", s.Table(), err)
+		}
+		problems = append(problems, err)
+		if ctx.Err() != nil {
+			break
 		}
 
-		if t.Failed() > 0 {
-			if s.FailedRows, err = db.FailedRows(ctx, t.Topic, failedRowsMax); err != nil {
+		for _, topic := range list {
+			if !topic.Healthy {
+				unhealthy++
+			}
+		}
+
+		// A table that nobody has named must be named, unless it is the one that everybody means.
+		var heading string
+		if len(stores) > 1 || db.tables == nil && s.Table().String() != store.DefaultTable {
+			heading = strings.Repeat("\n", min(i, 1)) + "Table " + escape.Name(s.Table().String()) + ":\n"
+		}
+		if err == nil || list != nil {
+			if err := o.print(env.Out, heading, s.Table(), list); err != nil {
 				return err
+			}
+		}
+	}
+
+	if unhealthy > 0 {
+		problems = append(problems, errors.New("the outbox has a problem in "+humanize.Count(unhealthy, "topic")))
+	}
+	return errors.Join(problems...)
+}
+
+// examine returns the topics of a table. An error is a problem of the whole table, and can come with
+// topics.
+func (o statusOptions) examine(ctx context.Context, env cmdutil.Env, db *store.Store, began moment) (list []topicStatus, _ error) {
+	defer env.Reporter().Watch(cmdutil.Waiting("the relays"))()
+
+	if err := db.Check(ctx); err != nil {
+		return nil, err
+	}
+	if err := outbox.AwaitConfirmation(ctx, db, began.database, began.own, env.Now); err != nil {
+		return nil, err
+	}
+	topics, err := db.Status(ctx, outbox.TopicsMax+1)
+	if err != nil {
+		return nil, err
+	}
+
+	tableErr := db.CheckIndexes(ctx)
+	for _, t := range topics {
+		s := topicStatus{Table: db.Table().String(), TopicStatus: t, Problems: problemsOf(t, o.maxAge, began.database)}
+		if tableErr != nil {
+			s.Problems = append(s.Problems, "the table has a problem")
+		}
+		s.Healthy = len(s.Problems) == 0
+
+		if t.Failed() > 0 {
+			if s.FailedRows, err = failedRows(ctx, db, t.Topic); err != nil {
+				return nil, err
 			}
 		}
 		list = append(list, s)
 	}
 
-	if o.json {
-		err = cmdutil.PrintJSON(env.Out, list...)
-	} else {
-		err = printStatus(env.Out, db.Table(), list)
+	if len(list) > outbox.TopicsMax {
+		return list, fmt.Errorf("the outbox has more than %d topics, and a relay does not serve the others", outbox.TopicsMax)
 	}
-
-	switch {
-	case err != nil:
-		return err
-	case len(list) > outbox.TopicsMax:
-		return fmt.Errorf("the outbox has more than %d topics, and a relay does not serve the others", outbox.TopicsMax)
-	case unhealthy > 0:
-		return errors.New("the outbox has a problem in " + humanize.Count(unhealthy, "topic"))
-	}
-	return nil
+	return list, tableErr
 }
 
-func problemsOf(t store.TopicStatus, maxAge time.Duration) (problems []string) {
+func failedRows(ctx context.Context, db *store.Store, topic string) (list []failedRow, _ error) {
+	rows, err := db.FailedRows(ctx, topic, failedRowsMax)
+	for _, row := range rows {
+		var newKey []byte
+		if row.Outcome == string(store.Conflict) {
+			newKey = resend.DefaultKey(&adminapi.Conflict{IdempotencyKey: []byte(row.IdempotencyKey), Key: row.Key, Value: row.Value})
+		}
+
+		row.Key, row.Value = nil, nil
+		list = append(list, failedRow{FailedRow: row, NewIdempotencyKey: string(newKey)})
+	}
+	return list, err
+}
+
+const noRelay = "no relay serves the topic"
+
+// problemsOf requires a confirmation from after the time since, unless nothing was sent yet.
+func problemsOf(t store.TopicStatus, maxAge time.Duration, since time.Time) (problems []string) {
 	if t.OldestPendingMillis > maxAge.Milliseconds() {
 		problems = append(problems, "a row is overdue")
 	}
@@ -137,50 +211,76 @@ func problemsOf(t store.TopicStatus, maxAge time.Duration) (problems []string) {
 	if t.NeedsResend {
 		problems = append(problems, "the topic may lack sent rows")
 	}
+
+	switch {
+	case t.Fault != "":
+		problems = append(problems, t.Fault)
+	case t.ClusterID == "":
+	case t.Relay == "":
+		problems = append(problems, noRelay)
+	case t.ConfirmedAt == nil || t.ConfirmedAt.Before(since):
+		problems = append(problems, "the relay has not confirmed the topic in time")
+	}
 	return problems
 }
 
-func printStatus(w io.Writer, table store.Table, list []topicStatus) error {
+func (o statusOptions) print(w io.Writer, heading string, table store.Table, list []topicStatus) error {
+	if o.json {
+		return cmdutil.PrintJSON(w, list...)
+	}
+
+	if _, err := io.WriteString(w, heading); err != nil {
+		return err
+	}
 	if len(list) == 0 {
 		return escape.Linef(w, "The outbox has no rows to send.")
 	}
 
-	topics := cmdutil.NewTable("TOPIC", "PENDING", "OLDEST", "FAILED", "RELAY", "STATUS")
-	failed := cmdutil.NewTable("TOPIC", "IDEMPOTENCY KEY", "OUTCOME", "DETAIL")
-	anyFailed := false
-	for _, s := range list {
-		oldest := "-"
-		if s.Pending > 0 {
-			oldest = (time.Duration(s.OldestPendingMillis) * time.Millisecond).Truncate(time.Second).String()
-		}
-
-		notes := slices.Clone(s.Problems)
-		if s.Fault != "" {
-			notes = append(notes, s.Fault)
-		} else if s.Relay == "" {
-			notes = append(notes, "no relay serves the topic")
-		}
-		topics.Add(s.Topic, s.Pending, oldest, s.Failed(), cmp.Or(s.Relay, "-"), cmp.Or(strings.Join(notes, "; "), "ok"))
-
-		for _, row := range s.FailedRows {
-			failed.Add(s.Topic, row.IdempotencyKey, row.Outcome, row.Detail)
-			anyFailed = true
-		}
-	}
-
-	if err := topics.Print(w); err != nil {
+	if err := cmp.Or(printTopics(w, list), printFailedRows(w, list)); err != nil {
 		return err
 	}
-	if anyFailed {
-		if err := cmp.Or(escape.Linef(w, ""), failed.Print(w)); err != nil {
-			return err
-		}
-	}
-
 	for _, line := range advice(table, list) {
 		if err := escape.Linef(w, "%s", line); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func printTopics(w io.Writer, list []topicStatus) error {
+	table := cmdutil.NewTable("TOPIC", "PENDING", "OLDEST", "FAILED", "RELAY", "STATUS")
+	for _, s := range list {
+		oldest := "-"
+		if s.Pending > 0 {
+			oldest = (time.Duration(s.OldestPendingMillis) * time.Millisecond).Truncate(time.Second).String()
+		}
+
+		// Before the first row is sent, a missing relay is no problem until that row is overdue.
+		notes := slices.Clone(s.Problems)
+		if s.ClusterID == "" && s.Fault == "" && s.Pending > 0 {
+			notes = append(notes, noRelay)
+		}
+		table.Add(s.Topic, s.Pending, oldest, s.Failed(), cmp.Or(s.Relay, "-"), cmp.Or(strings.Join(notes, "; "), "ok"))
+	}
+	return table.Print(w)
+}
+
+func printFailedRows(w io.Writer, list []topicStatus) error {
+	table := cmdutil.NewTable("TOPIC", "IDEMPOTENCY KEY", "OUTCOME", "DETAIL")
+	anyFailed := false
+	for _, s := range list {
+		for _, row := range s.FailedRows {
+			detail := row.Detail
+			if row.NewIdempotencyKey != "" {
+				detail += "; its new key is " + row.NewIdempotencyKey
+			}
+			table.Add(s.Topic, row.IdempotencyKey, row.Outcome, detail)
+			anyFailed = true
+		}
+	}
+
+	if !anyFailed {
+		return nil
+	}
+	return cmp.Or(escape.Linef(w, ""), table.Print(w))
 }

@@ -42,6 +42,8 @@ type Row struct {
 	// attempt.
 	Started bool
 	Age     time.Duration
+	// MayBeLocked means that a transaction has locked or changed the row, and may still be open.
+	MayBeLocked bool
 }
 
 // Result is the outcome of a row.
@@ -77,18 +79,19 @@ type Selection struct {
 	SkippedKeys [][]byte
 }
 
-// readSQL returns the first pending rows, and the payloads of those that fit into $3 bytes.
+// readSQL returns the first pending rows, and the payloads of those that fit into $3 bytes. It
+// subtracts times as numbers, because an application can write infinity.
 const readSQL = `
 	SELECT id, idempotency_key, bytes, total > $3,
 		CASE WHEN total <= $3 THEN key END, CASE WHEN total <= $3 THEN key_bytes END,
 		CASE WHEN total <= $3 THEN value END, CASE WHEN total <= $3 THEN value_bytes END,
 		CASE WHEN total <= $3 THEN headers::text END,
-		date_part('epoch', statement_timestamp() - first_sent_at)
+		date_part('epoch', statement_timestamp()) - date_part('epoch', first_sent_at), touched
 	FROM (
 		SELECT *, sum(bytes) OVER (ORDER BY id ROWS UNBOUNDED PRECEDING) AS total
 		FROM (
-			SELECT id, idempotency_key, key, key_bytes, value, value_bytes, headers, first_sent_at,
-				octet_length(idempotency_key) + coalesce(octet_length(key), octet_length(key_bytes), 0)
+			SELECT id, idempotency_key, key, key_bytes, value, value_bytes, headers, first_sent_at, xmax <> 0 AS touched,
+				octet_length(idempotency_key)::bigint + coalesce(octet_length(key), octet_length(key_bytes), 0)
 					+ coalesce(octet_length(value), octet_length(value_bytes), 0)
 					+ coalesce(octet_length(headers::text), 0) AS bytes
 			FROM {outbox}
@@ -120,7 +123,7 @@ func scanRows(source pgx.Rows) (rows []Row, err error) {
 	var keyBytes, valueBytes []byte
 	var age pgtype.Float8
 
-	targets := []any{(*int64)(&row.ID), &row.IdempotencyKey, &row.Bytes, &row.Omitted, &row.Key, &keyBytes, &row.Value, &valueBytes, &row.Headers, &age}
+	targets := []any{(*int64)(&row.ID), &row.IdempotencyKey, &row.Bytes, &row.Omitted, &row.Key, &keyBytes, &row.Value, &valueBytes, &row.Headers, &age, &row.MayBeLocked}
 	_, err = pgx.ForEachRow(source, targets, func() error {
 		if keyBytes != nil {
 			row.Key = keyBytes
@@ -152,13 +155,16 @@ func ageOf(seconds float64) time.Duration {
 }
 
 // ofRowsSQL selects the pending rows that rowArguments describes, if the topic still has the
-// Destination.
-//
-// The shared lock orders the statement with Resend: a row is either marked before the resend looks
-// for sent rows, or not at all. The range of IDs limits the scan whatever the statistics say.
+// Destination. The range of IDs limits the scan whatever the statistics say.
 const ofRowsSQL = `
-	WHERE EXISTS (SELECT FROM {topics} WHERE ` + ofDestinationSQL + ` FOR SHARE)
+	WHERE EXISTS (SELECT FROM {topics} WHERE ` + ofDestinationSQL + `)
 		AND topic = $1 AND outcome IS NULL AND id BETWEEN $5 AND $6 AND id::text || ' ' || idempotency_key = ANY ($7::text[])`
+
+// excludeResend orders the following statements with Resend: a row is either changed before the
+// resend looks at it, or not at all. The lock lets others update the topic's row.
+func (tx *transaction) excludeResend(topic string) {
+	tx.add(`SELECT FROM {topics} WHERE topic = $1 FOR KEY SHARE`, topic)
+}
 
 // rowArguments returns the arguments of ofRowsSQL, followed by more. rows must not be empty.
 func rowArguments(d Destination, rows []Row, more ...any) []any {
@@ -171,9 +177,23 @@ func rowArguments(d Destination, rows []Row, more ...any) []any {
 	return append(d.arguments(int64(first), int64(last), names), more...)
 }
 
+// Unlocked returns the IDs of those rows that no open transaction keeps from being changed. rows
+// must not be empty.
+func (s *Store) Unlocked(ctx context.Context, d Destination, rows []Row) (ids []RowID, err error) {
+	// This is a single row, so the locks do not wait for the client to read the result.
+	tx := s.begin(transactionTimeout)
+	tx.add(`SELECT ARRAY (SELECT id FROM {outbox}`+ofRowsSQL+` FOR NO KEY UPDATE SKIP LOCKED)`, rowArguments(d, rows)...).QueryRow(scanOne(&ids))
+	err = tx.commit(ctx, "look for locked rows")
+	return ids, err
+}
+
 // Start commits first_sent_at for those rows that are not Started, which also makes them durable.
-// After an error, which may be ErrChanged, none may be sent.
-func (s *Store) Start(ctx context.Context, d Destination, rows []Row) error {
+// state must have been confirmed. After an error, which may be ErrChanged, no row may be sent.
+func (s *Store) Start(ctx context.Context, state State, rows []Row) error {
+	// A database that was restored lacks the confirmation, and one that was moved has another table.
+	const stillConfirmed = `(SELECT confirmed_at >= $8 AND ordered_in = ` + tableIDSQL + ` AND ` + sequenceSQL + ` = 'in order'
+		FROM {topics} WHERE topic = $1)`
+
 	fresh := make([]Row, 0, len(rows))
 	for _, row := range rows {
 		if !row.Started {
@@ -186,7 +206,9 @@ func (s *Store) Start(ctx context.Context, d Destination, rows []Row) error {
 
 	var changed int64
 	tx := s.begin(transactionTimeout)
-	tx.addCounted(&changed, `UPDATE {outbox} SET first_sent_at = statement_timestamp()`+ofRowsSQL+` AND first_sent_at IS NULL`, rowArguments(d, fresh)...)
+	tx.excludeResend(state.Topic)
+	tx.addCounted(&changed, `UPDATE {outbox} SET first_sent_at = statement_timestamp()`+ofRowsSQL+` AND first_sent_at IS NULL AND `+stillConfirmed,
+		rowArguments(state.Destination, fresh, state.Now)...)
 	if err := tx.commit(ctx, "set first_sent_at"); err != nil {
 		return err
 	}
@@ -196,12 +218,13 @@ func (s *Store) Start(ctx context.Context, d Destination, rows []Row) error {
 	return nil
 }
 
-// Mark gives each row its result, unless that is Pending. It returns
+// Mark gives each row its result, unless that is Pending, and remembers the last records. It returns
 // how many rows have got each outcome. The error can be ErrChanged.
-func (s *Store) Mark(ctx context.Context, d Destination, results map[Result][]Row) (map[Outcome]int64, error) {
+func (s *Store) Mark(ctx context.Context, state State, results map[Result][]Row, last Records) (map[Outcome]int64, error) {
 	counts := make(map[Outcome]*int64)
 	unmarked := 0
 	tx := s.begin(transactionTimeout)
+	tx.excludeResend(state.Topic)
 	for result, rows := range results {
 		if result.Outcome == Pending {
 			continue
@@ -211,10 +234,18 @@ func (s *Store) Mark(ctx context.Context, d Destination, results map[Result][]Ro
 		}
 		unmarked += len(rows)
 		tx.addCounted(counts[result.Outcome], `UPDATE {outbox} SET outcome = $8, detail = nullif($9, ''), done_at = statement_timestamp()`+ofRowsSQL,
-			rowArguments(d, rows, string(result.Outcome), result.Detail)...)
+			rowArguments(state.Destination, rows, string(result.Outcome), result.Detail)...)
 	}
 	if unmarked == 0 {
 		return nil, nil
+	}
+
+	// A relay that was paused must not replace a later record. Nor may a database that was restored
+	// learn of these records, which would hide that it has forgotten others.
+	if len(last) > 0 {
+		tx.add(`UPDATE {topics} SET last_records = coalesce(last_records, '{}') || coalesce((
+				SELECT jsonb_object_agg(key, value) FROM jsonb_each($5) WHERE value->'offset' > coalesce(last_records->key->'offset', '-1')), '{}')
+			WHERE `+ofDestinationSQL+` AND confirmed_at >= $6`, state.arguments(jsonText(last), state.Now)...)
 	}
 	if err := tx.commit(ctx, "store the outcomes"); err != nil {
 		return nil, err

@@ -7,8 +7,8 @@ CREATE TABLE {outbox} (
     value           text,
     key_bytes       bytea, -- in place of key, for binary data
     value_bytes     bytea, -- in place of value
-    headers         jsonb CHECK (  -- an object of strings
-        jsonb_typeof(headers) = 'object' AND NOT headers @? 'strict $.* ? (@.type() != "string")'),
+    headers         jsonb CHECK (  -- an object whose values are strings, or objects with base64
+        {headers_check}),
 
     -- The id gives the order. A larger cache would hand the ids out of order.
     id              bigint GENERATED ALWAYS AS IDENTITY (CACHE 1),
@@ -24,7 +24,7 @@ CREATE TABLE {outbox} (
     CHECK (key IS NULL OR key_bytes IS NULL),
     CHECK (value IS NULL OR value_bytes IS NULL)
 ) WITH (
-    -- With room in its page, setting first_sent_at changes no index. That doubles the table's size.
+    -- With room in its page, setting first_sent_at changes no index. That doubles the size.
     fillfactor = 50,
     -- Each poll reads past the index entries of sent rows until a vacuum has removed them.
     autovacuum_vacuum_scale_factor = 0,
@@ -40,7 +40,7 @@ CREATE INDEX {failed_index} ON {outbox} (topic, id) WHERE outcome <> 'sent';
 -- The relay keeps one row for each topic here.
 CREATE TABLE {topics} (
     topic           text COLLATE "C" PRIMARY KEY,
-    cluster_id      text,                           -- where the topic's rows were sent
+    cluster_id      text,                           -- where the rows were sent
     topic_id        text,
     former_topic_id text,                           -- the topic_id before this one
     epoch           bigint NOT NULL DEFAULT 0,      -- rises with each change of those, or resend
@@ -49,8 +49,16 @@ CREATE TABLE {topics} (
     fault           text,                           -- why the rows are not being sent
     needs_resend    boolean NOT NULL DEFAULT false, -- the fault lasts until `oncemq outbox resend`
     deleted_until   timestamptz,                    -- the latest done_at of a deleted row
-    missing_since   timestamptz                     -- the start of a resend that needed deleted rows
+    missing_since   timestamptz,                    -- the start of a resend that needed deleted rows
+    confirmed_at    timestamptz,                    -- the start of the last check that passed
+    partitions      jsonb,                          -- how far each partition reached then
+    last_records    jsonb,                          -- the last record stored in each partition
+    ordered_in      text                            -- the table whose ids were found in order
 );
+
+-- The relay checks that the sequence is ahead of the rows. That shows others only the number of
+-- rows, as pg_stat_user_tables does.
+GRANT SELECT ON SEQUENCE {sequence} TO PUBLIC;
 
 -- The relay checks this comment when it starts.
 COMMENT ON TABLE {outbox} IS '{version}';

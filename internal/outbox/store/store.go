@@ -14,43 +14,31 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgxpool"
 )
 
 const (
-	// transactionTimeout limits a transaction, and resendTimeout one that may change millions of
+	// transactionTimeout limits a transaction, and resendTimeout one that may touch millions of
 	// rows.
 	transactionTimeout = 30 * time.Second
 	resendTimeout      = time.Hour
 )
 
-// Store is a pool of connections to the database of one outbox table. It is safe for concurrent
-// use.
+// Store reads and changes one outbox table. It is safe for concurrent use.
 type Store struct {
+	db    *Database
 	table Table
 	names *strings.Replacer
-	pool  *pgxpool.Pool
+	// hasPolicies means that the last Check has found row-level security, which allowed everything.
+	hasPolicies atomic.Bool
 }
 
-// Open returns a Store that has not connected yet, and that the caller must close. url is a
-// PostgreSQL connection string, which the PG* variables complete. No error quotes it.
-func Open(url string, table Table) (*Store, error) {
-	pool, err := openPool(url)
-	if err != nil {
-		return nil, err
-	}
-	return &Store{table: table, names: table.replacer(), pool: pool}, nil
-}
-
-// Table returns the table that was passed to Open.
+// Table returns the Store's table.
 func (s *Store) Table() Table { return s.table }
-
-// Close closes the connections.
-func (s *Store) Close() { s.pool.Close() }
 
 // settingsSQL makes a transaction independent of the database's defaults.
 //
@@ -67,25 +55,38 @@ const settingsSQL = `SELECT
 	set_config('row_security', 'off', true),
 	set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true),
 	set_config('jit', 'off', true),
-	set_config('bytea_output', 'hex', true), set_config('datestyle', 'ISO', true)`
+	set_config('bytea_output', 'hex', true), set_config('datestyle', 'ISO', true),
+	set_config('quote_all_identifiers', 'off', true)`
 
 // transaction collects statements, which commit then runs.
 type transaction struct {
-	store   *Store
+	db      *Database
+	names   *strings.Replacer // nil unless a Store has begun the transaction
 	timeout time.Duration
 	batch   pgx.Batch
 }
 
-func (s *Store) begin(timeout time.Duration) *transaction {
-	tx := &transaction{store: s, timeout: timeout}
+func (db *Database) begin(timeout time.Duration) *transaction {
+	tx := &transaction{db: db, timeout: timeout}
 	tx.batch.Queue("BEGIN ISOLATION LEVEL READ COMMITTED")
 	tx.batch.Queue(settingsSQL, strconv.FormatInt(timeout.Milliseconds(), 10))
 	return tx
 }
 
-// add appends a statement, which can use the placeholders {outbox} and {topics}.
+func (s *Store) begin(timeout time.Duration) *transaction {
+	tx := s.db.begin(timeout)
+	tx.names = s.names
+
+	// A policy can change at any time, so each transaction looks at them again.
+	if s.hasPolicies.Load() {
+		tx.add(`SELECT set_config('row_security', (` + policiesAllowAllSQL + `)::text, true)`)
+	}
+	return tx
+}
+
+// add appends a statement, which can use the placeholders of Table.replacer.
 func (tx *transaction) add(sql string, arguments ...any) *pgx.QueuedQuery {
-	return tx.batch.Queue(tx.store.names.Replace(sql), arguments...)
+	return tx.batch.Queue(tx.names.Replace(sql), arguments...)
 }
 
 // addCounted appends a statement, and will add the number of its rows to count.
@@ -106,14 +107,14 @@ func (tx *transaction) commit(ctx context.Context, what string) error {
 	defer cancel()
 
 	tx.batch.Queue("COMMIT")
-	err := tx.store.pool.SendBatch(ctx, &tx.batch).Close()
+	err := tx.db.pool.SendBatch(ctx, &tx.batch).Close()
 	if err == nil {
 		return nil
 	}
 
 	// After a failover of the database, new connections may reach the new primary.
 	if rejected, ok := errors.AsType[*pgconn.PgError](err); ok && rejected.Code == readOnlyTransaction {
-		tx.store.pool.Reset()
+		tx.db.pool.Reset()
 	}
 	return fmt.Errorf("%s: %w", what, explainConnectError(err))
 }

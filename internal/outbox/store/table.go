@@ -9,6 +9,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/oncemq/oncemq/internal/base/textfile"
 )
 
 // DefaultTable is the name of the outbox table unless the user chooses another.
@@ -16,7 +18,7 @@ const DefaultTable = "oncemq_outbox"
 
 const (
 	// versionComment is the comment of an outbox table that this release can use.
-	versionComment = versionPrefix + "1"
+	versionComment = versionPrefix + "2"
 	versionPrefix  = "OnceMQ outbox, schema version "
 
 	// PostgreSQL truncates longer identifiers without an error.
@@ -24,8 +26,18 @@ const (
 	nameBytesMax       = identifierBytesMax - len("_pending")
 )
 
-//go:embed schema.sql
-var schemaSQL string
+// Migration tools load the first two scripts, so they have nothing that such a tool takes for a
+// placeholder, such as a question mark, not even in a comment.
+var (
+	//go:embed schema.sql
+	schemaSQL string
+	//go:embed upgrade.sql
+	upgradeSQL string
+	//go:embed repair.sql
+	repairSQL string
+)
+
+const headersCheckSQL = `jsonb_typeof(headers) = 'object' AND jsonb_path_query_array(headers, '$.*.type()') <@ '["string", "object"]'`
 
 // Table names an outbox table, and with it the table of its topics and its indexes.
 type Table struct {
@@ -76,14 +88,49 @@ func (t Table) qualify(name string) string {
 // Schema returns the SQL that creates the tables.
 func (t Table) Schema() string { return t.replacer().Replace(schemaSQL) }
 
+// Upgrade returns the SQL that brings the tables from schema version 1 to the current one.
+func (t Table) Upgrade() string { return t.replacer().Replace(upgradeSQL) }
+
+// RepairIDs returns the SQL that makes the IDs of pending and future rows give their order again.
+func (t Table) RepairIDs() string { return t.replacer().Replace(repairSQL) }
+
+// Command returns the command line of a subcommand of `oncemq outbox` for this table.
+func (t Table) Command(subcommand string) string {
+	if t.String() == DefaultTable {
+		return "oncemq outbox " + subcommand
+	}
+	return "oncemq outbox " + subcommand + " --table " + textfile.ShellWord(t.String())
+}
+
+// derivedName returns the name that PostgreSQL gives to a sequence or a constraint of the table.
+func (t Table) derivedName(suffix string) string {
+	return strings.ToValidUTF8(t.name[:min(len(t.name), identifierBytesMax-len(suffix))], "") + suffix
+}
+
 // replacer fills in the placeholders of this package's SQL.
 func (t Table) replacer() *strings.Replacer {
+	quote := "$$"
+	for strings.Contains(t.String(), quote) {
+		quote = "$q" + quote[1:]
+	}
+
 	return strings.NewReplacer(
 		"{outbox}", t.Outbox(),
 		"{topics}", t.Topics(),
+		"{outbox_text}", literal(t.Outbox()),
+		"{topics_text}", literal(t.Topics()),
+		"{sequence}", t.qualify(t.derivedName("_id_seq")),
 		"{pending_index}", pgx.Identifier{t.name + "_pending"}.Sanitize(),
 		"{sent_index}", pgx.Identifier{t.name + "_sent"}.Sanitize(),
 		"{failed_index}", pgx.Identifier{t.name + "_failed"}.Sanitize(),
+		"{headers_constraint}", pgx.Identifier{t.derivedName("_headers_check")}.Sanitize(),
+		"{headers_check}", headersCheckSQL,
 		"{version}", versionComment,
+		"{quote}", quote, // encloses a block, and occurs in no name
 	)
+}
+
+// literal returns a text as a string constant of SQL, whatever standard_conforming_strings is.
+func literal(text string) string {
+	return "E'" + strings.NewReplacer(`'`, `''`, `\`, `\\`).Replace(text) + "'"
 }

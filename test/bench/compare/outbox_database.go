@@ -105,10 +105,15 @@ func (db *database) verifySent(ctx context.Context, count int) error {
 	return err
 }
 
-func (db *database) openStore() (*store.Store, error) {
+func (db *database) openStore() (_ *store.Store, closeStore func(), _ error) {
 	table, err := store.ParseTable(store.DefaultTable)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return store.Open(db.url, table)
+
+	pool, err := store.Open(db.url)
+	if err != nil {
+		return nil, nil, err
+	}
+	return pool.Store(table), pool.Close, nil
 }

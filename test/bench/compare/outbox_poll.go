@@ -54,11 +54,11 @@ func (b *outboxBench) sendHistory(ctx context.Context, db *database) error {
 
 // timePolls polls for a duration without pauses, and returns the median time.
 func (db *database) timePolls(ctx context.Context, duration time.Duration) (sample, error) {
-	s, err := db.openStore()
+	s, closeStore, err := db.openStore()
 	if err != nil {
 		return nil, err
 	}
-	defer s.Close()
+	defer closeStore()
 
 	// The first poll connects.
 	if err := pollOnce(ctx, s); err != nil {

@@ -96,11 +96,11 @@ func (db *database) drainWithoutBroker(ctx context.Context, count int) (sample, 
 // withRelay calls f while a relay with the default settings runs in this process. The context of f
 // ends if the relay fails.
 func (db *database) withRelay(ctx context.Context, cluster outbox.Cluster, f func(context.Context) error) error {
-	s, err := db.openStore()
+	s, closeStore, err := db.openStore()
 	if err != nil {
 		return err
 	}
-	defer s.Close()
+	defer closeStore()
 
 	r := outbox.NewRelay(outbox.Config{
 		Store:        s,
@@ -128,14 +128,18 @@ func (db *database) withRelay(ctx context.Context, cluster outbox.Cluster, f fun
 type instantCluster struct{}
 
 func (instantCluster) Inspect(_ context.Context, name string) (outbox.Topic, error) {
-	return outbox.Topic{Name: name, ClusterID: "none", ID: [16]byte{1}, BytesMax: mib, Window: 24 * time.Hour}, nil
+	return outbox.Topic{Target: outbox.Target{Name: name, ClusterID: "none", ID: [16]byte{1}, BytesMax: mib}, Window: 24 * time.Hour}, nil
+}
+
+func (instantCluster) FindKeys(_ context.Context, _ string, queries []adminclient.KeyQuery) ([]int64, error) {
+	return make([]int64, len(queries)), nil
 }
 
 func (instantCluster) Promotion(context.Context, string) (*adminclient.Promotion, error) {
 	return nil, nil
 }
 
-func (c instantCluster) NewSender(outbox.Topic) (outbox.Sender, error) { return c, nil }
+func (c instantCluster) NewSender(outbox.Target) (outbox.Sender, error) { return c, nil }
 
 func (instantCluster) Send(_ context.Context, rows []store.Row, _ time.Time) []outbox.Delivery {
 	return make([]outbox.Delivery, len(rows))

@@ -1,0 +1,178 @@
+package outbox
+
+// This file compares a topic with what the database remembers of it. Both keep their IDs when they
+// return to an earlier state, so only their contents show that.
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/outbox/store"
+)
+
+// hasGrown reports whether a topic has records that the database does not remember. They come from
+// another producer, or from a relay whose commits the database has lost.
+func hasGrown(state store.State, topic Topic) bool {
+	for number, partition := range topic.Partitions {
+		var known int64
+		if number < len(state.Partitions) {
+			known = state.Partitions[number].End
+		}
+		if last, found := state.LastRecords[int32(number)]; found {
+			known = max(known, last.Offset+1)
+		}
+
+		if partition.End > known {
+			return true
+		}
+	}
+	return false
+}
+
+// backdate starts the window of the rows that may have been sent since the database last looked at
+// the topic, and returns their number. In a database that was restored, such rows look new.
+//
+// A first_sent_at that is only a little too late is covered by the window's margin. So a relay that
+// runs beside other producers backdates nothing.
+func backdate(ctx context.Context, db *store.Store, state store.State, topic Topic) (rows int64, err error) {
+	tolerance := topic.margin() / 4
+	isRecent := state.ConfirmedAt != nil && state.Now.Sub(*state.ConfirmedAt) < tolerance
+
+	// The offsets of a topic that was created again cannot be compared.
+	if state.IDs.Cluster == topic.ClusterID && state.IDs != topic.IDs() {
+		state.Partitions, state.LastRecords = nil, nil
+	}
+
+	if isRecent || !hasGrown(state, topic) {
+		return 0, nil
+	}
+	return db.Backdate(ctx, state, tolerance)
+}
+
+// witness is a record that a relay has stored. A partition that loses its end loses its last
+// witness too, and new records at the same offsets have other keys.
+type witness struct {
+	partition int32
+	store.Record
+}
+
+// absentWitnesses returns those witnesses that the topic no longer has. It leaves out those whose
+// keys may have expired at the time now.
+func absentWitnesses(ctx context.Context, cluster Cluster, topic Topic, now time.Time, witnesses []witness) (absent []witness, err error) {
+	witnesses = slices.DeleteFunc(witnesses, func(w witness) bool { return now.Sub(w.Time) >= topic.AgeMax() })
+
+	queries := make([]adminclient.KeyQuery, len(witnesses))
+	for i, w := range witnesses {
+		queries[i] = adminclient.KeyQuery{Key: w.IdempotencyKey, Partition: w.partition}
+	}
+	offsets, err := cluster.FindKeys(ctx, topic.Name, queries)
+
+	for i, offset := range offsets {
+		if offset != witnesses[i].Offset {
+			absent = append(absent, witnesses[i])
+		}
+	}
+	return absent, err
+}
+
+// lossError says that a topic has less than the database remembers.
+type lossError struct {
+	number     int
+	partitions []store.Partition // for store.Fault
+}
+
+func (e lossError) Error() string {
+	return fmt.Sprintf("partition %d has lost records or their idempotency keys, as after an accepted loss, a lost majority "+
+		"or a return to disk snapshots; read the manual's section on the outbox after a loss, and then run `oncemq outbox resend`", e.number)
+}
+
+// checkForLoss returns a lossError if the topic has less than the database remembers. state must have
+// been read before topic. Unless thorough is set, a partition that ends with the offset of its last
+// record is taken to have that record.
+func checkForLoss(ctx context.Context, cluster Cluster, state store.State, topic Topic, thorough bool) error {
+	// Before the first check, a loss is one that the operator has dealt with.
+	if state.Partitions == nil {
+		return nil
+	}
+
+	known := slices.Clone(state.Partitions)
+	var witnesses []witness
+	for number, found := range topic.Partitions {
+		if number == len(known) {
+			known = append(known, store.Partition{})
+		}
+
+		last, hasLast := state.LastRecords[int32(number)]
+		switch {
+		case found.End < known[number].End, found.LostUntil > known[number].LostUntil, hasLast && found.End <= last.Offset:
+			known[number].Incomplete = true
+		case hasLast && (thorough || found.End > last.Offset+1):
+			witnesses = append(witnesses, witness{partition: int32(number), Record: last})
+		}
+	}
+
+	absent, err := absentWitnesses(ctx, cluster, topic, state.Now, witnesses)
+	for _, w := range absent {
+		known[w.partition].Incomplete = true
+	}
+
+	// A partition that is not listed is not marked, because the metadata may only be stale.
+	for number, partition := range known {
+		if partition.Incomplete || number >= len(topic.Partitions) {
+			return lossError{number: number, partitions: known}
+		}
+	}
+	for number := range state.LastRecords {
+		if int(number) >= len(topic.Partitions) {
+			return lossError{number: int(number)}
+		}
+	}
+	return err
+}
+
+// chain follows the offsets of the records that a worker stores. Each record replaces its
+// partition's last one in the database, which is safe only if that one is still there. The next
+// offset shows that. After any other offset, the last record must be looked up.
+type chain struct {
+	epoch   int64
+	last    store.Records
+	changed store.Records // since the last take
+	breaks  map[witness]bool
+}
+
+// continueFrom adds the records of a check, which may be older or newer than the worker's own.
+func (c *chain) continueFrom(state store.State) {
+	if c.last == nil || c.epoch != state.Epoch {
+		*c = chain{epoch: state.Epoch, last: store.Records{}, changed: store.Records{}, breaks: map[witness]bool{}}
+	}
+
+	for partition, record := range state.LastRecords {
+		if own, found := c.last[partition]; !found || record.Offset > own.Offset {
+			c.last[partition] = record
+		}
+	}
+}
+
+func (c *chain) add(partition int32, record store.Record) {
+	last, found := c.last[partition]
+	if found && record.Offset != last.Offset+1 {
+		c.breaks[witness{partition: partition, Record: last}] = true
+	}
+
+	if !found || record.Offset > last.Offset {
+		c.last[partition] = record
+		c.changed[partition] = record
+	}
+}
+
+// take returns the new last records, and the witnesses that must be found before those are stored.
+func (c *chain) take() (store.Records, []witness) {
+	changed, breaks := c.changed, slices.Collect(maps.Keys(c.breaks))
+	c.changed = store.Records{}
+	clear(c.breaks)
+	return changed, breaks
+}

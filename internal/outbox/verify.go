@@ -1,0 +1,183 @@
+package outbox
+
+// This file has what a keeper verifies before it lets its worker send.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/textfile"
+	"github.com/oncemq/oncemq/internal/outbox/store"
+)
+
+// reading is a topic's State, and the relay's times before and after it was read.
+type reading struct {
+	store.State
+	began, ended time.Time
+}
+
+// checkClocks returns an error if the database's clock is known to differ too much from the
+// relay's.
+func (r reading) checkClocks() error {
+	const consequence = "correct the wrong one, because the resend after a failover and the age of rows depend on it"
+
+	if behind := r.began.Sub(r.Now); behind > clockSkewMax {
+		return fmt.Errorf("the database's clock is %v behind the relay's: %s", behind.Round(time.Minute), consequence)
+	}
+	if ahead := r.Now.Sub(r.ended); ahead > clockSkewMax {
+		return fmt.Errorf("the database's clock is %v ahead of the relay's: %s", ahead.Round(time.Minute), consequence)
+	}
+	return nil
+}
+
+// verify returns the topic if it can take the rows. It updates r if it stores other IDs.
+func (k *keeper) verify(ctx context.Context, r *reading) (Topic, error) {
+	topic, err := k.cfg.Cluster.Inspect(ctx, r.Topic)
+	if errors.Is(err, errNoTopic) && r.IDs != (store.IDs{}) {
+		err = resendError{"the topic does not exist, although rows were sent to it, and must be created again"}
+	}
+	if err != nil {
+		return topic, err
+	}
+
+	if topic.IDs() != r.IDs {
+		if topic, err = k.changeIDs(ctx, r, topic); err != nil {
+			return topic, err
+		}
+	}
+
+	if err := checkForLoss(ctx, k.cfg.Cluster, r.State, topic, k.standing == unconfirmed); err != nil {
+		return topic, err
+	}
+	if err := k.checkOrder(ctx, r.State); err != nil {
+		return topic, err
+	}
+
+	rows, err := backdate(ctx, k.cfg.Store, r.State, topic)
+	if rows > 0 {
+		k.worker.log.Warn("topic has records that the database does not remember, so pending rows count as sent before", "rows", rows)
+	}
+	return topic, err
+}
+
+// checkOrder returns an error unless the IDs of the rows give their order.
+func (k *keeper) checkOrder(ctx context.Context, state store.State) error {
+	repair := fmt.Sprintf("run the SQL that `%s` prints", k.cfg.Store.Table().Command("schema --repair-ids"))
+
+	switch state.Sequence {
+	case store.SequenceBehind:
+		return errors.New("the sequence of the column id is behind the rows, as after a move by logical replication, so new rows would overtake others: " + repair)
+	case store.SequenceCached:
+		return errors.New("the sequence of the column id has a cache or counts down, so rows would overtake each other: " + repair)
+	case store.SequenceUnreadable:
+		return errors.New("the relay may not read the sequence of the column id: run " + k.cfg.Store.GrantSequence())
+	case store.SequenceMissing:
+		return errors.New("the column id has no sequence of its own: make it GENERATED ALWAYS AS IDENTITY again, and then " + repair)
+	case store.SequenceInOrder:
+	}
+
+	// The sequence may have caught up unnoticed. An ORM can set created_at, so that column counts
+	// only when the IDs are in doubt.
+	if !state.Moved {
+		return nil
+	}
+	misordered, err := k.cfg.Store.Misordered(ctx, state.Topic)
+	if misordered {
+		return errors.New("the table was moved or its sequence was wrong, and the ids of a record key's rows contradict their created_at: " + repair)
+	}
+	return err
+}
+
+func faultOf(err error) store.Fault {
+	loss, isLoss := errors.AsType[lossError](err)
+	_, needsResend := errors.AsType[resendError](err)
+	return store.Fault{Text: describe(err), NeedsResend: isLoss || needsResend, Partitions: loss.partitions}
+}
+
+// changeIDs stores the IDs of the topic that has the name now, if it is known which rows that topic
+// lacks. It then reads r and the topic again, in that order, because another relay may be sending.
+func (k *keeper) changeIDs(ctx context.Context, r *reading, topic Topic) (Topic, error) {
+	k.worker.permit.Store(nil)
+
+	promotion, err := k.cfg.Cluster.Promotion(ctx, r.Topic)
+	if err != nil {
+		return topic, err
+	}
+	if r.IDs == (store.IDs{}) {
+		err = k.bind(ctx, r.State, topic)
+	} else {
+		err = k.follow(ctx, *r, topic, promotion)
+	}
+	if err != nil {
+		return topic, err
+	}
+
+	if *r, err = k.read(ctx); err != nil {
+		return topic, err
+	}
+	if topic, err = k.cfg.Cluster.Inspect(ctx, r.Topic); err == nil && topic.IDs() != r.IDs {
+		err = store.ErrChanged
+	}
+	return topic, err
+}
+
+// bind stores the first IDs of a topic, unless the other topics are in another cluster. A new table
+// goes by the first other table that has sent rows.
+func (k *keeper) bind(ctx context.Context, state store.State, topic Topic) error {
+	for _, db := range append([]*store.Store{k.cfg.Store}, k.shared.stores()...) {
+		known, err := db.Destinations(ctx, TopicsMax)
+		if err != nil && db == k.cfg.Store {
+			return err
+		}
+		known = slices.DeleteFunc(known, func(d store.Destination) bool { return d.IDs == store.IDs{} })
+
+		if i := slices.IndexFunc(known, func(d store.Destination) bool { return d.IDs.Cluster != topic.ClusterID }); i >= 0 {
+			return fmt.Errorf("the topic is in cluster %s, and the rows of topic %s went to cluster %s: correct the relay's brokers, "+
+				"or run `%s --since -0s --topic %s` if both are right",
+				topic.ClusterID, known[i].Topic, known[i].IDs.Cluster, k.cfg.Store.Table().Command("resend"), textfile.ShellWord(topic.Name))
+		}
+		if len(known) > 0 {
+			break
+		}
+	}
+
+	_, _, err := newResend(k.cfg.Store, state, topic, nil).Run(ctx)
+	return err
+}
+
+// follow makes the rows pending that a promoted topic may lack.
+func (k *keeper) follow(ctx context.Context, r reading, topic Topic, promotion *adminclient.Promotion) error {
+	since, err := missingSince(r.Destination, topic.IDs(), promotion, r.ended.Sub(r.Now))
+	if err != nil {
+		return err
+	}
+
+	resend := newResend(k.cfg.Store, r.State, topic, promotion)
+	if resend.KeysSince != nil {
+		return resendError{"the topic was promoted without all its idempotency keys, so a row that is sent again could be stored twice"}
+	}
+	if err := resend.beginAt(ctx, k.cfg.Cluster, since); err != nil {
+		return err
+	}
+	if resend.Lacking != "" {
+		return resendError{fmt.Sprintf("the promoted topic lacks the key %q of a row that was sent well before its checkpoint, so a clock may have been wrong",
+			resend.Lacking)}
+	}
+
+	rows, incomplete, err := resend.Run(ctx)
+	if err != nil {
+		return err
+	}
+
+	k.counters.add(r.Topic, store.Pending, rows)
+	k.worker.log.Info("topic was promoted; sending the rows again that it may lack",
+		"promotion", promotion.Kind(), "cluster_id", topic.ClusterID, "since", since.UTC(), "rows", rows)
+	if incomplete {
+		k.worker.log.Error("rows that the topic may lack have been deleted; see `oncemq outbox status`", "since", since.UTC())
+	}
+	return nil
+}
