@@ -33,6 +33,10 @@ func hasGrown(state store.State, topic Topic) bool {
 	return false
 }
 
+func isRecreated(state store.State, topic Topic) bool {
+	return state.IDs.Cluster == topic.ClusterID && state.IDs != topic.IDs()
+}
+
 // backdate starts the window of the rows that may have been sent since the database last looked at
 // the topic, and returns their number. In a database that was restored, such rows look new.
 //
@@ -43,7 +47,7 @@ func backdate(ctx context.Context, db *store.Store, state store.State, topic Top
 	isRecent := state.ConfirmedAt != nil && state.Now.Sub(*state.ConfirmedAt) < tolerance
 
 	// The offsets of a topic that was created again cannot be compared.
-	if state.IDs.Cluster == topic.ClusterID && state.IDs != topic.IDs() {
+	if isRecreated(state, topic) {
 		state.Partitions, state.LastRecords = nil, nil
 	}
 

@@ -127,6 +127,12 @@ func PlanResend(ctx context.Context, db *store.Store, cluster Cluster, name stri
 	return r, err
 }
 
+// IsTooLate reports whether the Resend leaves out rows that the topic has lost. A topic that was
+// created again lacks all rows, and one that was promoted without its keys cannot tell.
+func (r Resend) IsTooLate() bool {
+	return r.Lacking != "" && !isRecreated(r.state, r.topic) && r.KeysSince == nil
+}
+
 // Count says what Run would do.
 func (r Resend) Count(ctx context.Context) (store.ResendCount, error) {
 	return r.db.CountResend(ctx, r.Resend, r.topic.AgeMax())

@@ -20,9 +20,9 @@ import (
 
 // resendOptions is the command line of `outbox resend`.
 type resendOptions struct {
-	since              string
-	topics             []string
-	force, dryRun, yes bool
+	since                           string
+	topics                          []string
+	force, skipMissing, dryRun, yes bool
 }
 
 func resendCommand() *cobra.Command {
@@ -38,7 +38,7 @@ after a restore or an accepted loss, or for a topic that was created again. A pr
 TIME is 2026-01-31T15:04Z, a time as psql prints it, a local time, or -2h for two hours ago by the database's
 clock. Choose a time well before the loss, such as ten minutes before the start of the last backup.
 -0s sends nothing again. After a promotion that no relay has seen yet, the rows that the standby may
-lack are always included.
+lack are always included. The command fails if the topic also lacks the last rows before TIME.
 
 A row that was first sent before the topic's window for idempotency keys is not sent, because it could be
 stored twice. It gets the outcome "unknown". So does one from before a promotion that lacked idempotency keys.
@@ -55,6 +55,7 @@ stored twice. It gets the outcome "unknown". So does one from before a promotion
 	flags.StringVar(&o.since, "since", "", "resend the rows that were sent at or after `TIME`")
 	topics := cmdutil.TopicsFlag(cmd, "resend only to `TOPIC`; may be repeated (default: all topics of the outbox)")
 	flags.BoolVar(&o.force, "force", false, "also send rows whose keys the topic may have forgotten, which can store them twice")
+	flags.BoolVar(&o.skipMissing, "skip-missing", false, "go on although the topic also lacks rows from before TIME, which then stay missing")
 	flags.BoolVar(&o.dryRun, "dry-run", false, "only show the plan")
 	cmdutil.YesFlag(cmd, &o.yes)
 
@@ -100,8 +101,14 @@ func (o resendOptions) run(ctx context.Context, env cmdutil.Env, db database, cl
 	if err != nil {
 		return err
 	}
-	if err := o.printPlan(env, plan); err != nil || o.dryRun {
+	if err := o.printPlan(env, plan); err != nil {
 		return err
+	}
+	if !o.skipMissing && slices.ContainsFunc(plan, plannedResend.IsTooLate) {
+		return errors.New("nothing was changed: choose an earlier --since, or add --skip-missing to accept the loss of the earlier rows")
+	}
+	if o.dryRun {
+		return nil
 	}
 
 	if !o.yes {
@@ -205,8 +212,7 @@ func (o resendOptions) printPlan(env cmdutil.Env, plan []plannedResend) error {
 	reporter := env.Reporter()
 	for _, p := range plan {
 		if p.Lacking != "" {
-			reporter.Printf("warning: topic %s also lacks the key %q of a row that was sent before that time; choose an earlier one, "+
-				"or that row and others stay missing", p.name, p.Lacking)
+			reporter.Printf("warning: topic %s also lacks the key %q of a row that was sent before that time", p.name, p.Lacking)
 		} else if p.Rows == 0 && p.From.IDs != p.To && p.From.IDs != (store.IDs{}) {
 			reporter.Printf("warning: topic %s has other IDs, and no row was sent since that time; choose an earlier one if it lacks records", p.name)
 		}
