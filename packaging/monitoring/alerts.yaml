@@ -485,7 +485,7 @@ groups:
     # All relays of a table report the same rows, so these rules take the maximum of a job.
     rules:
       - alert: OnceMQOutboxRowOverdue
-        expr: max by (job, topic) (oncemq_outbox_oldest_pending_age_seconds) > 60
+        expr: max by (job, table, topic) (oncemq_outbox_oldest_pending_age_seconds) > 60
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -494,7 +494,7 @@ groups:
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/outbox.md#a-row-is-overdue
 
       - alert: OnceMQOutboxRowNeedsOperator
-        expr: max by (job, topic, outcome) (oncemq_outbox_failed_rows) > 0
+        expr: max by (job, table, topic, outcome) (oncemq_outbox_failed_rows) > 0
         labels: {severity: critical}
         annotations:
           summary: Rows for topic {{ $labels.topic }} have the outcome {{ $labels.outcome }}
@@ -502,7 +502,7 @@ groups:
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/outbox.md#a-row-needs-an-operator
 
       - alert: OnceMQOutboxTopicNeedsOperator
-        expr: max by (job, topic) (oncemq_outbox_topic_needs_operator) > 0
+        expr: max by (job, table, topic) (oncemq_outbox_topic_needs_operator) > 0
         labels: {severity: critical}
         annotations:
           summary: Topic {{ $labels.topic }} may lack rows that the outbox has sent
@@ -511,6 +511,24 @@ groups:
             resend needed rows that were already deleted. For the latter, see
             https://github.com/oncemq/oncemq/blob/main/docs/outbox.md#deleted-rows-are-missing
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/outbox.md#resend-after-a-restore
+
+      - alert: OnceMQOutboxTopicFault
+        expr: max by (job, table, topic) (oncemq_outbox_topic_fault) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: No outbox relay confirms that topic {{ $labels.topic }} is in order
+          description: The topic may lack sent rows, even if none is pending. `oncemq outbox status` says why.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/outbox.md#a-topic-has-a-fault
+
+      - alert: OnceMQOutboxTableFault
+        expr: max by (job, table) (oncemq_outbox_table_fault) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Outbox table {{ $labels.table }} is not served, or lacks an index
+          description: The relay's log and `oncemq outbox status` say which.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/outbox.md#several-tables
 
       - alert: OnceMQOutboxDatabaseDown
         expr: oncemq_outbox_database_up == 0

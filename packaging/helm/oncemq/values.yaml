@@ -134,7 +134,7 @@ outbox:
     # Required with tls or sasl. A Secret with Kafka client properties in the key client.properties.
     # Its other keys are files in /etc/oncemq/client. The relay connects to the client Service.
     secretName: ""
-  # [SCHEMA.]NAME. Empty: oncemq_outbox.
+  # [SCHEMA.]NAME. Empty: oncemq_outbox. For one in each schema, put --all-tables into extraArgs.
   table: ""
   # Further arguments, such as --keep=720h, and variables, such as PGTARGETSESSIONATTRS.
   extraArgs: []

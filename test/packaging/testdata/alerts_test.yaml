@@ -250,6 +250,22 @@ tests:
           - {labels: '{alertname="OnceMQOutboxRowNeedsOperator", topic="failed", outcome="unknown"}', value: 1}
           - {labels: '{alertname="OnceMQOutboxTopicNeedsOperator", topic="restored"}', value: 1}
 
+  - name: an outbox has no pending row, but a fault of a topic or a table lasts
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="broker"}', values: 1x7}
+      - {series: 'oncemq_outbox_topic_fault{job="oncemq-outbox", instance="a", table="acme.outbox", topic="t"}', values: 1x7}
+      - {series: 'oncemq_outbox_topic_fault{job="oncemq-outbox", instance="b", table="acme.outbox", topic="t"}', values: 1x7}
+      - {series: 'oncemq_outbox_topic_fault{job="oncemq-outbox", instance="a", table="other.outbox", topic="t"}', values: 0x5 1 0}
+      - {series: 'oncemq_outbox_table_fault{job="oncemq-outbox", instance="a", table="forgotten.outbox"}', values: 1x7}
+      - {series: 'oncemq_outbox_table_fault{job="oncemq-outbox", instance="a", table="new.outbox"}', values: 0x4 1 1 0}
+    promql_expr_test:
+      - expr: count by (alertname, table) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="OnceMQOutboxTopicFault", table="acme.outbox"}', value: 1}
+          - {labels: '{alertname="OnceMQOutboxTableFault", table="forgotten.outbox"}', value: 1}
+
   - name: an outbox relay or its database restarts or is down, or a table has no relay left
     interval: 1m
     input_series:
