@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -133,13 +132,7 @@ func TestOneTopicDoesNotHoldUpAnother(t *testing.T) {
 }
 
 func TestDefaultsOfTheDatabaseChangeNoRecord(t *testing.T) {
-	t.Parallel()
-	url := pgtest.Database(t)
-	admin := shopAt(t, url)
-	database := admin.query(`SELECT current_database()::text`)
-	admin.exec(`CREATE DATABASE "` + database + `_latin" ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0`)
-
-	shop, site := shopAt(t, strings.Replace(url, "/"+database, "/"+database+"_latin", 1)), newSite(t)
+	shop, site := shopWithEncoding(t, "LATIN1"), newSite(t)
 	for _, setting := range []string{"bytea_output = escape", "datestyle = German", "default_transaction_isolation = serializable"} {
 		shop.setDefault(setting)
 	}

@@ -6,11 +6,13 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/mirror"
 	"github.com/oncemq/oncemq/internal/outbox/store"
@@ -300,4 +302,125 @@ func TestForcedResendSendsRowsOfAnyAge(t *testing.T) {
 
 	relay.drain()
 	site.want("a1 a2 a4")
+}
+
+// failOver sends a1, which is copied, and a2, which is not. It returns the promoted standby.
+func (s *shop) failOver() *site {
+	first, second := newSite(s.t), emptySite(s.t)
+	old := s.relayTo(first)
+	s.pay("a1")
+	old.drain()
+
+	copying := startCopier(s.t, first, second)
+	copying.stop()
+	s.pay("a2")
+	old.drain()
+
+	copying.promote(mirror.Promotion{Force: true})
+	s.expireLeases()
+	return second
+}
+
+// promotedCluster changes what a topic remembers of its promotion.
+type promotedCluster struct {
+	Cluster
+	change func(*adminclient.Promotion)
+}
+
+func (c promotedCluster) Promotion(ctx context.Context, topic string) (*adminclient.Promotion, error) {
+	promotion, err := c.Cluster.Promotion(ctx, topic)
+	if promotion != nil {
+		c.change(promotion)
+	}
+	return promotion, err
+}
+
+func TestWrongClocksLoseNoRowInAFailover(t *testing.T) {
+	const skew = 15 * time.Minute
+	laterCheckpoint := func(p *adminclient.Promotion) { *p.Checkpoint = p.Checkpoint.Add(skew) }
+
+	t.Run("the database is behind", func(t *testing.T) {
+		shop := newShop(t)
+		standby := shop.failOver()
+		relay := shop.relayTo(standby)
+		relay.cfg.Cluster = promotedCluster{relay.cfg.Cluster, laterCheckpoint}
+		relay.ahead.Store(int64(skew))
+
+		relay.drain()
+		standby.want("a1 a2")
+		for _, ahead := range []time.Duration{skew, -skew, 0} {
+			relay.ahead.Store(int64(ahead))
+			relay.permit()
+			if fault := relay.status().Fault; strings.Contains(fault, "the database's clock is 15m") != (ahead != 0) {
+				t.Errorf("with the relay's clock %v ahead, the fault is %q", ahead, fault)
+			}
+		}
+	})
+
+	// The same happens if the database's clock was corrected before the failover.
+	t.Run("the copier is ahead", func(t *testing.T) {
+		shop := newShop(t)
+		standby := shop.failOver()
+		relay := shop.relayTo(standby)
+		relay.cfg.Cluster = promotedCluster{relay.cfg.Cluster, laterCheckpoint}
+
+		relay.wantFault(`lacks the key "a2"`)
+		relay.resend(time.Now().Add(-time.Hour))
+		relay.drain()
+		standby.want("a1 a2")
+	})
+}
+
+func TestNoRowIsResentToAStandbyThatLacksKeys(t *testing.T) {
+	shop := newShop(t)
+	standby := shop.failOver()
+	shop.pay("a3", "a4")
+	shop.exec(`UPDATE oncemq_outbox SET first_sent_at = now() WHERE value = 'a3'`)
+
+	relay := shop.relayTo(standby)
+	relay.cfg.Cluster = promotedCluster{relay.cfg.Cluster, func(p *adminclient.Promotion) { p.KeysComplete = new(false) }}
+	relay.wantFault("promoted without all its idempotency keys")
+	shop.want("a1=sent a2=sent a3=started a4=new")
+
+	relay.resend(time.Now())
+	relay.drain()
+	shop.want("a1=unknown a2=unknown a3=unknown a4=sent")
+
+	// The keys are still missing at a later resend.
+	shop.exec(`UPDATE oncemq_outbox SET outcome = 'sent' WHERE value = 'a1'`)
+	shop.exec(`UPDATE oncemq_outbox SET first_sent_at = now() + interval '11 minutes' WHERE value = 'a4'`)
+	relay.resend(time.Now().Add(-time.Hour))
+	shop.want("a1=unknown a2=unknown a3=unknown a4=started")
+	standby.want("a1 a4")
+}
+
+func TestRelayWithWrongBrokersCapturesNoNewTopic(t *testing.T) {
+	for _, table := range []string{store.DefaultTable, "other_outbox"} {
+		t.Run("production is known to "+table, func(t *testing.T) {
+			shop, production, staging := newShop(t), newSite(t), newSite(t)
+			wrong := shop.relayTo(staging)
+			known := must(store.ParseTable(table))(t)
+			if known != defaultTable {
+				shop.exec(known.Schema())
+				wrong.shared.relays[known] = NewRelay(Config{Store: wrong.db.Store(known)})
+			}
+
+			clusterID := must(production.brokers.Inspect(t.Context(), payments))(t).ClusterID
+			shop.exec(`INSERT INTO `+known.Topics()+` (topic, cluster_id, topic_id) VALUES ('refunds', $1, 'id')`, clusterID)
+			shop.pay("a1")
+			wrong.wantFault("the rows of topic refunds went to cluster " + clusterID)
+
+			// An operator can decide otherwise.
+			if known != defaultTable {
+				wrong.resend(time.Now())
+				wrong.drain()
+				staging.want("a1")
+				return
+			}
+
+			shop.relayTo(production).drain()
+			production.want("a1")
+			staging.want("")
+		})
+	}
 }

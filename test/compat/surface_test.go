@@ -103,7 +103,7 @@ func TestSettingLimitsOfEveryReleaseAreAccepted(t *testing.T) {
 // changedDefault matches the facts that the safe defaults have ended.
 var changedDefault = regexp.MustCompile(`^topic-setting dedup\.(conflict|header\.match|keys\.max|missing|scope|window\.ms): default ` +
 	`|^run topic create invoices --idempotency-keys --json: json \.configs\.dedup\.(conflict|header\.match|scope) ` +
-	`|^flag oncemq outbox run --keep: default ` +
+	`|^flag oncemq outbox (run --keep|status --table): default ` +
 	`|^topic-setting (retention\.ms|producer\.sequence\.reuse): default ` +
 	`|^config broker\.(log\.retention\.hours|offsets\.retention\.minutes|producer\.id\.expiration\.ms|producer\.sequence\.reuse|` +
 	`group\.share\.delivery\.count\.limit): ` + // the probe sets each to its default

@@ -81,9 +81,9 @@ func printMirrorCommands(t *testing.T, b *brokerproc.Broker, printed map[string]
 // outboxStatusWithAllFields returns the status of a topic that has every kind of problem.
 func outboxStatusWithAllFields(t *testing.T) string {
 	s := newShop(t, freeAddr(t))
-	s.exec(`INSERT INTO oncemq_outbox (topic, idempotency_key, outcome, detail) VALUES ('t', 'a', 'rejected', 'too large');
-		INSERT INTO oncemq_outbox_topics (topic, cluster_id, topic_id, lease_owner, lease_until, fault, missing_since)
-		VALUES ('t', 'c', 'i', 'r', 'infinity', 'down', now())`)
+	s.exec(`INSERT INTO oncemq_outbox (topic, idempotency_key, outcome, detail) VALUES ('t', 'a', 'conflict', 'another value');
+		INSERT INTO oncemq_outbox_topics (topic, cluster_id, topic_id, lease_owner, lease_until, fault, missing_since, confirmed_at)
+		VALUES ('t', NULL, 'i', 'r', 'infinity', 'down', now(), now()), ('u', 'c', 'i', NULL, NULL, 'down', NULL, NULL)`)
 	return s.expect(exitFailure, "oncemq outbox status --json 2>/dev/null")
 }
 
