@@ -130,14 +130,13 @@ func (p *Producer) writeBytesMax(l lane) int {
 		recordBytesMin = 7
 		oldFormatExtra = 34 - recordBytesMin // per record, at most
 		headerBytesMax = 1024                // of a request with one batch
-		franzBytesMax  = 1 << 30
 	)
-	batch := p.config.RequestBytes
+	batch := min(p.config.RequestBytes, producerconfig.RequestBytesMax)
 	if l == regularLane {
 		batch = min(batch, max(p.config.BatchBytes, batchBytesMin))
 	}
 	needed := headerBytesMax + batch + oldFormatExtra*min(batch/recordBytesMin, bufferedRecordsMax)
-	return min(max(needed, p.config.RequestBytes), franzBytesMax)
+	return min(max(needed, p.config.RequestBytes), producerconfig.RequestBytesMax)
 }
 
 // dialer puts conn above the TLS layer, where requests and responses are readable.

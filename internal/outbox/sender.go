@@ -68,7 +68,7 @@ func (b Brokers) NewSender(t Target) (Sender, error) {
 	config.Security = b.Security
 	config.ClientID = "oncemq-outbox"
 	config.BatchBytes = int(min(t.BytesMax, producerconfig.DefaultTopicBytes))
-	config.RequestBytes = int(t.BytesMax) + room
+	config.RequestBytes = int(min(t.BytesMax+room, producerconfig.RequestBytesMax))
 	config.BufferBytes = max(config.BufferBytes, config.RequestBytes)
 	config.RequestTimeout = requestTimeout
 	config.DeliveryTimeout = deliveryTimeout

@@ -81,7 +81,7 @@ var Properties = []Property{
 	{"linger.ms", "5", milliseconds(func(c *Config) *time.Duration { return &c.Linger }, 0, lingerMillisMax)},
 	{"max.block.ms", "60000", milliseconds(func(c *Config) *time.Duration { return &c.MaxBlock }, 0, math.MaxInt64)},
 	{"max.in.flight.requests.per.connection", "5", integer(func(c *Config) *int { return &c.InFlight }, 1, math.MaxInt32)},
-	{"max.request.size", "1048576", integer(func(c *Config) *int { return &c.RequestBytes }, 1024, 1<<30)},
+	{"max.request.size", "1048576", integer(func(c *Config) *int { return &c.RequestBytes }, 1024, RequestBytesMax)},
 	{"metadata.max.age.ms", "300000", milliseconds(func(c *Config) *time.Duration { return &c.MetadataAge }, 10, metadataMillisMax)},
 	{"request.timeout.ms", "30000", milliseconds(func(c *Config) *time.Duration { return &c.RequestTimeout }, 100, math.MaxInt32)},
 	{"retries", "2147483647", integer(func(c *Config) *int { return &c.Retries }, 0, math.MaxInt32)},

@@ -11,6 +11,10 @@ import (
 // DefaultTopicBytes is the default max.message.bytes of a topic.
 const DefaultTopicBytes = 1048588
 
+// RequestBytesMax is franz-go's limit for a request, and so the largest max.request.size that has an
+// effect. It keeps the sum of a batch and a record within franz-go's 32-bit sizes.
+const RequestBytesMax = 1 << 30
+
 // LengthPrefixBytes precede a batch in a request. The client's limit counts them, the topic's does
 // not.
 const LengthPrefixBytes = 4
@@ -41,14 +45,14 @@ func (l SizeLimit) Tighten(other SizeLimit) SizeLimit {
 func (c *Config) RecordLimit(topic string) SizeLimit {
 	// franz-go reserves this much for the request around one batch.
 	const fixed, topicIDBytes = 41, 16
-	request := SizeLimit{"max.request.size", c.RequestBytes, fixed + len(c.ClientID) + max(len(topic), topicIDBytes)}
+	request := SizeLimit{"max.request.size", min(c.RequestBytes, RequestBytesMax), fixed + len(c.ClientID) + max(len(topic), topicIDBytes)}
 	return request.Tighten(SizeLimit{"buffer.memory", c.BufferBytes, 0})
 }
 
 // BatchBytes returns the size of a batch that holds only r, including its length prefix.
 func BatchBytes(r *kgo.Record) int {
 	const header, fixed = LengthPrefixBytes + 61, 1 + 1 + 1 // attributes, timestamp delta, offset delta
-	field := func(length int) int { return kbin.VarintLen(int32(length)) + length }
+	field := func(length int) int { return kbin.VarlongLen(int64(length)) + length }
 	bytes := fixed + field(len(r.Key)) + field(len(r.Value)) + kbin.VarintLen(int32(len(r.Headers)))
 	for _, h := range r.Headers {
 		bytes += field(len(h.Key)) + field(len(h.Value))
