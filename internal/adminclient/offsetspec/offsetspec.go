@@ -101,11 +101,23 @@ func (r *Range) parseStart(text string, now time.Time) (err error) {
 	return nil
 }
 
-// The accepted date formats. Those without a zone are read in the local one.
+// The accepted date formats. Those without a zone are read in the local one. Seconds may have a
+// fraction. psql prints a space before the time, and only as much of the zone's offset as it needs.
+// Abbreviations such as IST are not accepted, because they are ambiguous.
 var (
-	zonedLayouts = []string{time.RFC3339, "2006-01-02T15:04Z07:00"}
-	localLayouts = []string{"2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02"}
+	timeLayouts  = []string{"2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02 15:04:05", "2006-01-02 15:04"}
+	localLayouts = append([]string{"2006-01-02"}, timeLayouts...)
+	zonedLayouts = withZones(timeLayouts, "Z07:00", "Z07", "Z07:00:00")
 )
+
+func withZones(layouts []string, zones ...string) (zoned []string) {
+	for _, layout := range layouts {
+		for _, zone := range zones {
+			zoned = append(zoned, layout+zone)
+		}
+	}
+	return zoned
+}
 
 // LacksZone reports whether text is s@TIME with a date whose meaning depends on the local zone.
 func LacksZone(text string) bool {

@@ -44,3 +44,30 @@ func TestParseTime(t *testing.T) {
 		}
 	}
 }
+
+func TestParseTimeAcceptsTimestampsOfPsql(t *testing.T) {
+	for text, want := range map[string]time.Time{
+		"2026-01-31 02:50:00+00":           time.Date(2026, 1, 31, 2, 50, 0, 0, time.UTC),
+		"2026-01-31 02:50:00.123456+00":    time.Date(2026, 1, 31, 2, 50, 0, 123456e3, time.UTC),
+		"2026-01-31 02:50:00.5-08":         time.Date(2026, 1, 31, 10, 50, 0, 5e8, time.UTC),
+		"2026-01-31 08:20:00.123+05:30":    time.Date(2026, 1, 31, 2, 50, 0, 123e6, time.UTC),
+		"1971-01-31 02:05:30-00:44:30":     time.Date(1971, 1, 31, 2, 50, 0, 0, time.UTC),
+		"2026-01-31T02:50:00.123456+00:00": time.Date(2026, 1, 31, 2, 50, 0, 123456e3, time.UTC),
+		"2026-01-31 03:50+01":              time.Date(2026, 1, 31, 2, 50, 0, 0, time.UTC),
+		"2026-01-31 02:50:00.25":           time.Date(2026, 1, 31, 2, 50, 0, 25e7, time.Local),
+	} {
+		if got, err := ParseTime(text, time.Time{}); err != nil || !got.Equal(want) {
+			t.Errorf("ParseTime(%q) = %v, %v, want %v", text, got, err, want)
+		}
+		if got, want := LacksZone("s@"+text), want.Location() == time.Local; got != want {
+			t.Errorf("LacksZone(%q) = %v, want %v", text, got, want)
+		}
+	}
+
+	// The other styles of psql are ambiguous.
+	for _, text := range []string{"2026-01-31 02:50:00 IST", "01/02/2026 02:50:00 UTC", "2026-01-31 02:50:00+5", "2026-01-31 ", "infinity"} {
+		if got, err := ParseTime(text, time.Time{}); err == nil {
+			t.Errorf("ParseTime(%q) = %v, want an error", text, got)
+		}
+	}
+}
