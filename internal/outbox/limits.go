@@ -21,6 +21,9 @@ const (
 	roundBytesMax = 4 << 20
 	keyRowsMax    = 64
 	keyBytesMax   = roundBytesMax / 2
+	// rowBytesMax is just below the default of socket.request.max.bytes. A broker closes the connection
+	// at a larger request, which the relay would take for an outage.
+	rowBytesMax = 99 << 20
 	// chunkRowsMax limits the rows that are started, sent or marked together.
 	chunkRowsMax = 1000
 	// skippedKeysMax limits the busy record keys that a round leaves out.

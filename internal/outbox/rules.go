@@ -21,6 +21,8 @@ func (t Topic) verdict(row store.Row) store.Result {
 			"the record may be stored, and the topic has its idempotency keys only for the last %v", t.Window.Truncate(time.Minute))}
 	case row.Bytes > t.BytesMax:
 		return store.Result{Outcome: store.Rejected, Detail: fmt.Sprintf("the row is larger than the topic's max.message.bytes=%d", t.BytesMax)}
+	case row.Bytes > rowBytesMax:
+		return store.Result{Outcome: store.Rejected, Detail: fmt.Sprintf("the row is larger than the relay's limit of %d bytes", rowBytesMax)}
 	}
 	return store.Result{}
 }

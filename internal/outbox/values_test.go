@@ -200,3 +200,12 @@ func TestBusyKeysBacklogIsNotReadInEachRound(t *testing.T) {
 		t.Errorf("%d rounds of %d rows have read %d", rounds, keyRowsMax, read)
 	}
 }
+
+func TestRowThatFitsNoRequestIsRejected(t *testing.T) {
+	shop, site := newShop(t), newSite(t, "max.message.bytes=2147483647")
+	shop.pay("a1", "a2", "a3")
+	shop.exec(`UPDATE oncemq_outbox SET value = repeat('x', 101 << 20) WHERE value = 'a2'`)
+
+	shop.relayTo(site).start()
+	shop.await("a1=sent a2=rejected a3=sent")
+}
