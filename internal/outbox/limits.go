@@ -6,8 +6,9 @@ import "time"
 const DefaultPollInterval = 20 * time.Millisecond
 
 const (
-	// TablesMax limits the tables that a relay serves, and TopicsMax the topics of each.
+	// TablesMax limits the tables that a relay serves.
 	TablesMax = 1000
+	// TopicsMax limits the topics of each table.
 	TopicsMax = 1000
 
 	topicNameBytesMax = 249

@@ -90,7 +90,7 @@ type timedCluster struct {
 	acknowledged sync.Map // a time.Time for each idempotency key
 }
 
-func (c *timedCluster) NewSender(topic outbox.Topic) (outbox.Sender, error) {
+func (c *timedCluster) NewSender(topic outbox.Target) (outbox.Sender, error) {
 	sender, err := c.Cluster.NewSender(topic)
 	return timedSender{Sender: sender, cluster: c}, err
 }
