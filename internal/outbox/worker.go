@@ -123,55 +123,24 @@ func (w *worker) noteRound(err error) {
 
 // round sends the first pending rows, and reports whether another round should follow at once.
 func (w *worker) round(ctx context.Context, p *permit) (more bool, err error) {
-	began := w.cfg.Now()
 	skipping := w.fairness.skipped != nil
-	limit := w.fairness.limit()
-	rowsMax := min(w.rowsMax, limit.rows())
-
-	rows, release, err := w.read(ctx, p.topic, rowsMax)
+	c, release, err := w.choose(ctx, p)
 	if err != nil {
 		return false, err
 	}
 	defer release()
 
-	read := len(rows)
-	full := read == rowsMax || read > 0 && rows[read-1].Omitted
-
-	rows, held, locked, err := w.skipLocked(ctx, p, rows)
-	if err != nil {
-		return false, err
+	// A probing round reads further only to get past locked rows.
+	if w.mode == probing && len(c.rows) > 1 {
+		c.rows, c.more = c.rows[:1], true
 	}
-	free := len(rows)
-
-	// These outcomes come first, because the later rows of their record keys are about to be sent.
-	rows, err = w.setAside(ctx, p, rows)
-	if err != nil {
-		return false, err
-	}
-	aside := free - len(rows)
-
-	rows, busy := limitKeys(rows)
-	if used := len(rows) + aside + locked; full || used < read {
-		limit.noteUsed(used)
-	}
-	w.fairness.noteRead(began, w.cfg.Now(), full, append(held, busy...))
-
-	// A locked row must not be the only one that a probing round sees.
-	if locked > 0 {
-		w.locks.note(errLocked)
-		if len(rows) == 0 {
-			w.rowsMax = min(2*w.rowsMax, roundRowsMax)
-		}
-	} else if !skipping {
-		w.locks.note(nil)
-	}
-	if w.mode == probing && len(rows) > 1 {
-		rows = rows[:1]
+	if w.mode == probing && len(c.rows) == 0 && c.locked > 0 {
+		w.rowsMax = min(2*w.rowsMax, roundRowsMax)
 	}
 
-	err = w.deliver(ctx, p, rows)
-	unfinished := full || len(busy) > 0 || len(rows) > 0 && w.mode == probing || free > len(rows)+aside
-	return free > 0 && unfinished || skipping || w.fairness.skipped != nil, err
+	err = w.deliver(ctx, p, c.rows)
+	unfinished := len(c.rows) > 0 && w.mode == probing
+	return c.more || unfinished || skipping || w.fairness.skipped != nil, err
 }
 
 // deliver starts, sends and marks rows, one chunk after the other, until one fails. While a chunk
@@ -224,95 +193,6 @@ func (w *worker) takeLastRecords(ctx context.Context, p *permit) (store.Records,
 		return nil, fmt.Errorf("partition %d no longer has a record that it has acknowledged", absent[0].partition)
 	}
 	return last, err
-}
-
-// read returns the next rows. The caller calls release when it no longer holds them, unless err is
-// set.
-func (w *worker) read(ctx context.Context, topic Topic, rowsMax int) (rows []store.Row, release func(), err error) {
-	selection := store.Selection{Topic: w.topic, RowsMax: rowsMax, BytesMax: roundBytesMax, SkippedKeys: w.fairness.skipped}
-	for {
-		reserved := min(selection.BytesMax, relayBytesMax/2)
-		if err := w.shared.memory.Acquire(ctx, reserved); err != nil {
-			return nil, nil, err
-		}
-		rows, err = withoutUnreadableRows(ctx, w.Relay, func() ([]store.Row, error) { return w.cfg.Store.Read(ctx, selection) })
-		if err != nil {
-			w.shared.memory.Release(reserved)
-			return nil, nil, err
-		}
-
-		// A topic that stalls holds only what it has read.
-		var used int64
-		for _, row := range rows {
-			if !row.Omitted {
-				used = min(used+row.Bytes, reserved)
-			}
-		}
-		w.shared.memory.Release(reserved - used)
-
-		if len(rows) == 0 || !rows[0].Omitted || topic.verdict(rows[0]).Outcome != store.Pending {
-			return rows, func() { w.shared.memory.Release(used) }, nil
-		}
-
-		// The first row is larger than a round, and the topic accepts it.
-		selection.BytesMax = rows[0].Bytes
-	}
-}
-
-var errLocked = errors.New("an open transaction has locked a pending row, which holds up the later rows of its record key")
-
-// skipLocked is holdBack for the rows that the relay could not mark. It also counts those.
-func (w *worker) skipLocked(ctx context.Context, p *permit, rows []store.Row) (kept []store.Row, held [][]byte, locked int, err error) {
-	var doubtful []store.Row
-	isLocked := make(map[store.RowID]bool)
-	for _, row := range rows {
-		if row.MayBeLocked {
-			doubtful = append(doubtful, row)
-			isLocked[row.ID] = true
-		}
-	}
-
-	if doubtful != nil {
-		unlocked, err := w.cfg.Store.Unlocked(ctx, p.state.Destination, doubtful)
-		if err != nil {
-			return nil, nil, 0, err
-		}
-		for _, id := range unlocked {
-			delete(isLocked, id)
-		}
-	}
-
-	if len(isLocked) == 0 {
-		return rows, nil, 0, nil
-	}
-	kept, held = holdBack(rows, func(row store.Row) bool { return isLocked[row.ID] })
-	return kept, held, len(isLocked), nil
-}
-
-// setAside marks the rows that must not be sent, and returns those that can be.
-func (w *worker) setAside(ctx context.Context, p *permit, rows []store.Row) ([]store.Row, error) {
-	results := make(map[store.Result][]store.Row)
-	rows = slices.DeleteFunc(rows, func(row store.Row) bool {
-		result := p.topic.verdict(row)
-		if result.Outcome != store.Pending {
-			results[result] = append(results[result], row)
-		}
-		return result.Outcome != store.Pending || row.Omitted
-	})
-	if len(results) == 0 {
-		return rows, nil
-	}
-
-	// An operator may have raised the limit and made a row pending again since the topic's last
-	// check.
-	current, err := w.cfg.Cluster.Inspect(ctx, w.topic)
-	if err != nil {
-		return nil, err
-	}
-	if current.BytesMax != p.topic.BytesMax {
-		return nil, store.ErrChanged
-	}
-	return rows, w.mark(ctx, p, results, nil)
 }
 
 // send sends rows until one fails, and returns them by their results. The error is nil if the
