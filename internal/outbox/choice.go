@@ -57,14 +57,15 @@ func (w *worker) choose(ctx context.Context, p *permit) (c choice, release func(
 // read returns the next rows. The caller calls release when it no longer holds them, unless err is
 // set.
 func (w *worker) read(ctx context.Context, topic Topic, rowsMax int) (rows []store.Row, release func(), err error) {
-	selection := store.Selection{Topic: w.topic, RowsMax: rowsMax, BytesMax: roundBytesMax, SkippedKeys: w.fairness.skipped}
+	selection := store.Selection{
+		Topic: w.topic, RowsMax: rowsMax, BytesMax: roundBytesMax, RowBytesMax: min(topic.BytesMax, rowBytesMax), SkippedKeys: w.fairness.skipped,
+	}
 	for {
 		reserved := min(selection.BytesMax, relayBytesMax/2)
 		if err := w.shared.memory.Acquire(ctx, reserved); err != nil {
 			return nil, nil, err
 		}
-		rows, err = withoutUnreadableRows(ctx, w.Relay, func() ([]store.Row, error) { return w.cfg.Store.Read(ctx, selection) })
-		if err != nil {
+		if rows, err = w.readValidText(ctx, selection); err != nil {
 			w.shared.memory.Release(reserved)
 			return nil, nil, err
 		}
@@ -78,13 +79,29 @@ func (w *worker) read(ctx context.Context, topic Topic, rowsMax int) (rows []sto
 		}
 		w.shared.memory.Release(reserved - used)
 
-		if len(rows) == 0 || !rows[0].Omitted || topic.verdict(rows[0]).Outcome != store.Pending {
+		if len(rows) == 0 || !rows[0].Omitted || rows[0].Bytes > selection.RowBytesMax {
 			return rows, func() { w.shared.memory.Release(used) }, nil
 		}
 
 		// The first row is larger than a round, and the topic accepts it.
 		selection.BytesMax = rows[0].Bytes
 	}
+}
+
+// readValidText rejects the rows that make a read fail. It then reads no further than it has looked,
+// because more such rows may keep arriving.
+func (w *worker) readValidText(ctx context.Context, selection store.Selection) ([]store.Row, error) {
+	rows, err := w.cfg.Store.Read(ctx, selection)
+	if !store.IsUnreadable(err) {
+		return rows, err
+	}
+
+	examined, err := w.rejectUnreadable(ctx, w.topic, err)
+	if err != nil {
+		return nil, err
+	}
+	selection.LastID = &examined
+	return w.cfg.Store.Read(ctx, selection)
 }
 
 var errLocked = errors.New("an open transaction has locked a pending row, which holds up the later rows of its record key")

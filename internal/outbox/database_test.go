@@ -157,6 +157,7 @@ func TestRoundReadsNeitherTheHistoryNorTheBacklog(t *testing.T) {
 			shop.exec(statistics[0] + ";")
 			shop.exec(`INSERT INTO oncemq_outbox (topic, idempotency_key, key) SELECT 'payments', n, n FROM generate_series(1, $1::int) AS n`, backlog)
 			shop.exec(statistics[1] + ";")
+			shop.acceptOrder()
 
 			relay := shop.relayTo(site)
 			relay.worker.rowsMax = chunkRowsMax

@@ -91,7 +91,7 @@ type lossError struct {
 
 func (e lossError) Error() string {
 	return fmt.Sprintf("partition %d has lost records or their idempotency keys, as after an accepted loss, a lost majority "+
-		"or a return to disk snapshots; read the manual's section on the outbox after a loss, and then run `oncemq outbox resend`", e.number)
+		"or a return to disk snapshots; it needs `oncemq outbox resend`, as \"Resend after a restore\" in the manual describes", e.number)
 }
 
 // checkForLoss returns a lossError if the topic has less than the database remembers. state must have
@@ -140,36 +140,44 @@ func checkForLoss(ctx context.Context, cluster Cluster, state store.State, topic
 
 // chain follows the offsets of the records that a worker stores. Each record replaces its
 // partition's last one in the database, which is safe only if that one is still there. The next
-// offset shows that. After any other offset, the last record must be looked up.
+// offset shows that, and so does a higher one that comes too soon for a loss. Otherwise the last record
+// must be looked up.
 type chain struct {
 	epoch   int64
-	last    store.Records
+	last    map[int32]link
 	changed store.Records // since the last take
 	breaks  map[witness]bool
+}
+
+// link is a record, and the relay's time before it was sent. That is zero if it is unknown.
+type link struct {
+	store.Record
+	sent time.Time
 }
 
 // continueFrom adds the records of a check, which may be older or newer than the worker's own.
 func (c *chain) continueFrom(state store.State) {
 	if c.last == nil || c.epoch != state.Epoch {
-		*c = chain{epoch: state.Epoch, last: store.Records{}, changed: store.Records{}, breaks: map[witness]bool{}}
+		*c = chain{epoch: state.Epoch, last: map[int32]link{}, changed: store.Records{}, breaks: map[witness]bool{}}
 	}
 
 	for partition, record := range state.LastRecords {
 		if own, found := c.last[partition]; !found || record.Offset > own.Offset {
-			c.last[partition] = record
+			c.last[partition] = link{Record: record}
 		}
 	}
 }
 
-func (c *chain) add(partition int32, record store.Record) {
+// add appends a record that was acknowledged before the time now.
+func (c *chain) add(partition int32, next link, now time.Time) {
 	last, found := c.last[partition]
-	if found && record.Offset != last.Offset+1 {
-		c.breaks[witness{partition: partition, Record: last}] = true
+	if found && next.Offset != last.Offset+1 && (next.Offset <= last.Offset || hasPassed(last.sent.Add(lossTimeMin), now)) {
+		c.breaks[witness{partition: partition, Record: last.Record}] = true
 	}
 
-	if !found || record.Offset > last.Offset {
-		c.last[partition] = record
-		c.changed[partition] = record
+	if !found || next.Offset > last.Offset {
+		c.last[partition] = next
+		c.changed[partition] = next.Record
 	}
 }
 

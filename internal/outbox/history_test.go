@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/oncemq/oncemq/internal/mirror"
 	"github.com/oncemq/oncemq/internal/outbox/store"
 	"github.com/oncemq/oncemq/internal/testutil/pgtest"
 	"github.com/oncemq/oncemq/oncemqtest"
@@ -197,7 +198,11 @@ func TestTopicThatReturnsToASnapshotWaitsForAResend(t *testing.T) {
 // The loss comes between two checks, and the new records would take the place of the lost ones in
 // the database.
 func TestWorkerDoesNotCoverUpALoss(t *testing.T) {
-	for name, others := range map[string][]string{"lower offsets": nil, "higher offsets": {"x", "y"}} {
+	for name, c := range map[string]struct {
+		others []string
+		// resent means that the lost record is known only from a duplicate.
+		resent bool
+	}{"lower offsets": {}, "higher offsets": {others: []string{"x", "y"}}, "after a resend": {resent: true}} {
 		t.Run(name, func(t *testing.T) {
 			shop, site := newShop(t), newSite(t)
 			restore := site.snapshot()
@@ -205,16 +210,52 @@ func TestWorkerDoesNotCoverUpALoss(t *testing.T) {
 			shop.pay("a1")
 			p := relay.permit()
 			must(relay.worker.round(t.Context(), p))(t)
+			if c.resent {
+				relay.resend(time.Now().Add(-time.Hour))
+				relay.drain()
+				p = relay.permit()
+			}
 
 			restore()
-			for _, other := range others {
+			relay.ahead.Store(int64(lossTimeMin))
+			for _, other := range c.others {
 				site.produce(other, other)
 			}
 			shop.pay("b1", "c1", "d1")
 			_, err := relay.worker.round(t.Context(), p)
-			wantError(t, err, "no longer has a record that it has acknowledged")
+			wantError(t, err, "partition 0 ")
 			relay.wantFault("has lost records")
 		})
+	}
+}
+
+func TestPromotionDoesNotEndALoss(t *testing.T) {
+	shop, first, second := newShop(t), newSite(t), emptySite(t)
+	restore := first.snapshot()
+	shop.pay("a1")
+	shop.relayTo(first).drain()
+
+	restore()
+	shop.letPass(month)
+	shop.relayTo(first).wantFault("has lost records")
+
+	startCopier(t, first, second).promote(mirror.Promotion{Force: true})
+	shop.relayTo(second).wantFault("promoted from one that had lost records")
+}
+
+func TestBusyTopicWithOtherProducersNeedsFewLookups(t *testing.T) {
+	var c chain
+	c.continueFrom(store.State{})
+
+	now := time.Unix(1e9, 0)
+	for offset := int64(0); offset < 100; offset += 2 {
+		c.add(0, link{Record: store.Record{Offset: offset}, sent: now}, now)
+		now = now.Add(lossTimeMin / 2)
+	}
+	c.add(0, link{Record: store.Record{Offset: 200}, sent: now}, now.Add(lossTimeMin))
+
+	if last, breaks := c.take(); last[0].Offset != 200 || len(breaks) != 1 || breaks[0].Offset != 98 {
+		t.Errorf("take = %v, %v; want only the record before the pause looked up", last, breaks)
 	}
 }
 
@@ -238,6 +279,10 @@ func TestOrdinaryLifeOfATopicIsNoLoss(t *testing.T) {
 		shop.exec(`INSERT INTO oncemq_outbox (topic, idempotency_key, key) SELECT 'payments', $1::int * 100 + n, n FROM generate_series(1, 20) AS n`, i)
 		relay.keeper.standing = unconfirmed
 		await(t, "all outcomes", func() bool { relay.drain(); return relay.status().Pending == 0 })
+	}
+
+	if got := shop.query(`SELECT count(*)::text FROM oncemq_outbox WHERE outcome = 'sent'`); got != "120" {
+		t.Errorf("%s rows are sent, want 120", got)
 	}
 
 	// The key of a record that is older than the window may be gone.

@@ -73,6 +73,9 @@ const (
 	// windowMin leaves a new row some time for retries.
 	windowMin = windowMarginMin + 2*time.Minute
 
+	// lossTimeMin is less than a node takes to stop, give up records and serve again. It spares a busy topic
+	// with other producers a lookup for each of its batches.
+	lossTimeMin = time.Second
 	// clockSkewMax is by how much the clocks of the database and a relay may differ.
 	clockSkewMax = time.Minute
 	// checkpointMargin is how long before a checkpoint a resend begins. It covers the time that the

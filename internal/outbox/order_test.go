@@ -10,6 +10,12 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/pgtest"
 )
 
+// acceptOrder keeps the first check from reading all pending rows to verify their order.
+func (s *shop) acceptOrder() {
+	s.exec(`INSERT INTO oncemq_outbox_topics (topic) VALUES ('payments') ON CONFLICT DO NOTHING;
+		UPDATE oncemq_outbox_topics SET ordered_in = 'accepted'`)
+}
+
 // Each case inserts a4 to a6 so that their IDs do not give their order behind a1 to a3.
 func TestRowsWaitWhileTheirIDsAreOutOfOrder(t *testing.T) {
 	const restart = `ALTER SEQUENCE oncemq_outbox_id_seq RESTART WITH `
@@ -22,6 +28,7 @@ func TestRowsWaitWhileTheirIDsAreOutOfOrder(t *testing.T) {
 			s.pay("a4", "a5", "a6")
 		}, "is behind the rows"},
 		"moved, and the sequence has caught up": {func(s *shop) {
+			s.exec(`UPDATE oncemq_outbox SET created_at = created_at - interval '1 second'`)
 			s.dump()()
 			s.exec(restart + "102")
 			s.pay("a4", "a5", "a6")
@@ -63,6 +70,18 @@ func TestRowsWaitWhileTheirIDsAreOutOfOrder(t *testing.T) {
 	}
 }
 
+func TestMoveBeforeTheFirstCheckIsNoticed(t *testing.T) {
+	shop, site := newShop(t), newSite(t)
+	shop.pay("a2", "a1")
+	shop.exec(`UPDATE oncemq_outbox SET created_at = created_at - interval '1 second' WHERE value = 'a1'`)
+
+	relay := shop.relayTo(site)
+	relay.wantFault("contradict their created_at")
+	shop.acceptOrder()
+	relay.drain()
+	site.want("a2 a1")
+}
+
 // A resend would put the new row before the sent one.
 func TestSequenceBehindSentRowsIsAFault(t *testing.T) {
 	shop, site := newShop(t), newSite(t)
@@ -79,11 +98,14 @@ func TestSequenceInOrderIsNoFault(t *testing.T) {
 	shop, site := newShop(t), newSite(t)
 	relay := shop.relayTo(site)
 
-	shop.pay("a1", "a2")
+	shop.pay("a1")
+	relay.permit()
+	shop.pay("a2")
 	shop.exec(`UPDATE oncemq_outbox SET created_at = now() - id * interval '1 hour'`) // as an ORM may
 	relay.drain()
 
 	shop.pay("a3", "a4")
+	shop.exec(`UPDATE oncemq_outbox SET created_at = now() - id * interval '1 millisecond' WHERE id > 2`) // as concurrent inserts may
 	shop.dump()()
 	relay.drain()
 

@@ -402,7 +402,6 @@ func TestRelayWithWrongBrokersCapturesNoNewTopic(t *testing.T) {
 			known := must(store.ParseTable(table))(t)
 			if known != defaultTable {
 				shop.exec(known.Schema())
-				wrong.shared.relays[known] = NewRelay(Config{Store: wrong.db.Store(known)})
 			}
 
 			clusterID := must(production.brokers.Inspect(t.Context(), payments))(t).ClusterID

@@ -140,18 +140,26 @@ func (r *Relay) watchIndexes(ctx context.Context) {
 	}
 }
 
-// withoutUnreadableRows repeats a query that a row has made fail, after it has rejected that row.
-func withoutUnreadableRows[T any](ctx context.Context, r *Relay, query func() ([]T, error)) ([]T, error) {
-	list, err := query()
+// rejectUnreadable is store.Store.RejectUnreadable after a query has failed with cause.
+func (r *Relay) rejectUnreadable(ctx context.Context, topic string, cause error) (store.RowID, error) {
+	examined, err := r.cfg.Store.RejectUnreadable(ctx, topic)
+	if err == nil {
+		r.cfg.Logger.Error("rows need an operator; see `oncemq outbox status`", "outcome", store.Rejected, "detail", describe(cause))
+	}
+	return examined, err
+}
+
+// activeTopics gets past names that cannot be read, even if more of them keep arriving.
+func (r *Relay) activeTopics(ctx context.Context) ([]string, error) {
+	topics, err := r.cfg.Store.ActiveTopics(ctx, TopicsMax)
 	if !store.IsUnreadable(err) {
-		return list, err
+		return topics, err
 	}
 
-	if err := r.cfg.Store.RejectUnreadable(ctx); err != nil {
+	if _, err := r.rejectUnreadable(ctx, "", err); err != nil {
 		return nil, err
 	}
-	r.cfg.Logger.Error("rows need an operator; see `oncemq outbox status`", "outcome", store.Rejected, "detail", describe(err))
-	return query()
+	return r.cfg.Store.ActiveASCIITopics(ctx, TopicsMax)
 }
 
 // poll wakes the workers of the topics that have pending rows, until ctx ends.
@@ -159,7 +167,7 @@ func (r *Relay) poll(ctx, roundCtx context.Context, database *problemLog) {
 	lastWork := r.cfg.Now()
 	for {
 		began := r.cfg.Now()
-		active, err := withoutUnreadableRows(ctx, r, func() ([]string, error) { return r.cfg.Store.ActiveTopics(ctx, TopicsMax) })
+		active, err := r.activeTopics(ctx)
 		if err != nil {
 			// The check names the cause if the table has changed, and notices new policies.
 			err = cmp.Or(r.cfg.Store.Check(ctx), err)

@@ -29,14 +29,6 @@ func newShared() *shared {
 	return &shared{memory: semaphore.NewWeighted(relayBytesMax), relays: make(map[store.Table]*Relay)}
 }
 
-// stores returns those of all Relays.
-func (s *shared) stores() (list []*store.Store) {
-	for _, relay := range s.list() {
-		list = append(list, relay.cfg.Store)
-	}
-	return list
-}
-
 func (s *shared) list() []*Relay {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -77,6 +77,22 @@ func TestBytesThatAreNoTextFailOnlyTheirRow(t *testing.T) {
 	}
 }
 
+// A trigger adds a bad row for each one that is rejected, so no read of all rows would ever succeed.
+func TestStreamOfBadRowsStopsNoOther(t *testing.T) {
+	for _, column := range []string{"topic", "value"} {
+		t.Run(column, func(t *testing.T) {
+			shop, site := shopWithEncoding(t, "SQL_ASCII"), newSite(t)
+			shop.exec(`CREATE FUNCTION refill() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+					INSERT INTO oncemq_outbox (topic, idempotency_key, value) VALUES (NEW.topic, NEW.id, NEW.value); RETURN NEW; END $$;
+				CREATE TRIGGER refill AFTER UPDATE ON oncemq_outbox FOR EACH ROW WHEN (NEW.outcome = 'rejected') EXECUTE FUNCTION refill()`)
+			shop.insertOdd([]string{column + ` = E'\x81'`})
+
+			shop.relayTo(site).start()
+			await(t, "the good row", func() bool { return len(site.Records(payments)) == 1 })
+		})
+	}
+}
+
 func TestOddValuesStopNoOtherRow(t *testing.T) {
 	shop, site := shopWithEncoding(t, "LATIN1"), newSite(t)
 	var assignments []string
@@ -93,9 +109,13 @@ func TestOddValuesStopNoOtherRow(t *testing.T) {
 		`headers = (SELECT jsonb_object_agg(n, '') FROM generate_series(1, 50000) AS n)`,
 		`headers = '{"a": {"base64": "?"}}'`, `headers = '{"a": {"base64": 1}}'`, `headers = '{"a": {"base64": "", "b": ""}}'`,
 	)
+
+	// Only the first check goes by created_at.
+	relay := shop.relayTo(site)
+	shop.pay("a-odd")
+	relay.drain()
 	shop.insertOdd(assignments)
 
-	relay := shop.relayTo(site)
 	relay.cfg.Keep = month
 	relay.report()
 	relay.start()
@@ -158,8 +178,9 @@ func TestLockedRowHoldsUpOnlyItsRecordKey(t *testing.T) {
 			shop.exec(`INSERT INTO oncemq_outbox (topic, idempotency_key, key, value) SELECT 'payments', -n, 'a', 'held' FROM generate_series(1, 300) AS n`)
 			shop.pay("c1")
 			shop.exec(`UPDATE oncemq_outbox SET first_sent_at = now() WHERE value = 'b1'`)
+			shop.exec(`UPDATE oncemq_outbox SET value = repeat('x', 5e6::int) WHERE id = 1`)
 
-			const locked = `value IN ('keyless', 'a2', 'b1')`
+			const locked = `(key IS NULL OR value IN ('a2', 'b1'))`
 			holder := must(pgtest.Connect(t, shop.url).Begin(t.Context()))(t)
 			must(holder.Exec(t.Context(), fmt.Sprintf(c.lock, locked)))(t)
 
@@ -172,7 +193,7 @@ func TestLockedRowHoldsUpOnlyItsRecordKey(t *testing.T) {
 
 			succeed(t, holder.Rollback(t.Context()))
 			await(t, "all outcomes", func() bool { relay.drain(); return relay.status().Pending == 0 })
-			site.wantByKey(strings.Repeat("keyless ", 300) + "a1 a2 " + strings.Repeat("held ", 300) + "b1 b2 c1")
+			site.wantByKey(strings.Repeat("keyless ", 299) + "a1 a2 " + strings.Repeat("held ", 300) + "b1 b2 c1")
 		})
 	}
 }
@@ -182,6 +203,7 @@ func TestBusyKeysBacklogIsNotReadInEachRound(t *testing.T) {
 	const rounds = 20
 	shop, site := newShop(t), newSite(t)
 	shop.exec(`INSERT INTO oncemq_outbox (topic, idempotency_key, key) SELECT 'payments', n, 'a' FROM generate_series(1, $1::int) AS n`, roundRowsMax-1)
+	shop.acceptOrder()
 
 	relay := shop.relayTo(site)
 	p := relay.permit()

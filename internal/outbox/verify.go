@@ -82,12 +82,12 @@ func (k *keeper) checkOrder(ctx context.Context, state store.State) error {
 
 	// The sequence may have caught up unnoticed. An ORM can set created_at, so that column counts
 	// only when the IDs are in doubt.
-	if !state.Moved {
+	if state.Order == store.OrderConfirmed {
 		return nil
 	}
-	misordered, err := k.cfg.Store.Misordered(ctx, state.Topic)
+	misordered, err := k.cfg.Store.Misordered(ctx, state)
 	if misordered {
-		return errors.New("the table was moved or its sequence was wrong, and the ids of a record key's rows contradict their created_at: " + repair)
+		return errors.New("the ids of a record key's rows contradict their created_at, as after a move of the table: unless the application sets that column, " + repair)
 	}
 	return err
 }
@@ -125,28 +125,50 @@ func (k *keeper) changeIDs(ctx context.Context, r *reading, topic Topic) (Topic,
 	return topic, err
 }
 
-// bind stores the first IDs of a topic, unless the other topics are in another cluster. A new table
-// goes by the first other table that has sent rows.
+// bind stores the first IDs of a topic, unless the relay seems to have the wrong brokers.
 func (k *keeper) bind(ctx context.Context, state store.State, topic Topic) error {
-	for _, db := range append([]*store.Store{k.cfg.Store}, k.shared.stores()...) {
-		known, err := db.Destinations(ctx, TopicsMax)
-		if err != nil && db == k.cfg.Store {
-			return err
-		}
-		known = slices.DeleteFunc(known, func(d store.Destination) bool { return d.IDs == store.IDs{} })
-
-		if i := slices.IndexFunc(known, func(d store.Destination) bool { return d.IDs.Cluster != topic.ClusterID }); i >= 0 {
-			return fmt.Errorf("the topic is in cluster %s, and the rows of topic %s went to cluster %s: correct the relay's brokers, "+
-				"or run `%s --since -0s --topic %s` if both are right",
-				topic.ClusterID, known[i].Topic, known[i].IDs.Cluster, k.cfg.Store.Table().Command("resend"), textfile.ShellWord(topic.Name))
-		}
-		if len(known) > 0 {
-			break
-		}
+	other, err := k.findOtherCluster(ctx, topic.ClusterID)
+	if err != nil {
+		return err
+	}
+	if other != nil {
+		return fmt.Errorf("the topic is in cluster %s, and the rows of topic %s went to cluster %s: correct the relay's brokers, "+
+			"or run `%s --since -0s --topic %s` if both are right",
+			topic.ClusterID, other.Topic, other.IDs.Cluster, k.cfg.Store.Table().Command("resend"), textfile.ShellWord(topic.Name))
 	}
 
-	_, _, err := newResend(k.cfg.Store, state, topic, nil).Run(ctx)
+	_, _, err = newResend(k.cfg.Store, state, topic, nil).Run(ctx)
 	return err
+}
+
+// findOtherCluster returns a topic of the table whose rows went to another cluster, or nil. For a
+// table that has sent nothing, it returns one of another table, unless any table uses the cluster.
+func (k *keeper) findOtherCluster(ctx context.Context, clusterID string) (*store.Destination, error) {
+	var other *store.Destination
+	usesCluster := func(db *store.Store) (uses bool, _ error) {
+		known, err := db.Destinations(ctx, TopicsMax)
+		for _, d := range known {
+			uses = uses || d.IDs.Cluster == clusterID
+			if d.IDs.Cluster != clusterID && d.IDs.Cluster != "" {
+				other = &d
+			}
+		}
+		return uses, err
+	}
+
+	if uses, err := usesCluster(k.cfg.Store); uses || other != nil || err != nil {
+		return other, err
+	}
+
+	database := k.cfg.Store.Database()
+	tables, err := database.Tables(ctx, TablesMax)
+	for _, table := range tables {
+		// The relay need not be allowed to read the other tables.
+		if uses, _ := usesCluster(database.Store(table.Table)); uses {
+			return nil, nil
+		}
+	}
+	return other, err
 }
 
 // follow makes the rows pending that a promoted topic may lack.
@@ -154,6 +176,10 @@ func (k *keeper) follow(ctx context.Context, r reading, topic Topic, promotion *
 	since, err := missingSince(r.Destination, topic.IDs(), promotion, r.ended.Sub(r.Now))
 	if err != nil {
 		return err
+	}
+
+	if slices.ContainsFunc(r.Partitions, func(p store.Partition) bool { return p.Incomplete }) {
+		return resendError{"the topic was promoted from one that had lost records"}
 	}
 
 	resend := newResend(k.cfg.Store, r.State, topic, promotion)

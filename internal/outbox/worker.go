@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -212,13 +213,15 @@ func (w *worker) send(ctx context.Context, p *permit, rows []store.Row) (map[sto
 	var failed bool
 	var fault error
 	for _, wave := range waves(rows) {
-		for i, delivery := range w.sender.Send(ctx, wave, p.until) {
+		began := w.cfg.Now()
+		deliveries := w.sender.Send(ctx, wave, p.until)
+		if err := w.noteStored(ctx, p, wave, deliveries, began); err != nil {
+			return nil, err
+		}
+
+		for i, delivery := range deliveries {
 			result := delivery.result(alone)
 			results[result] = append(results[result], wave[i])
-
-			if at := delivery.Stored; at != nil {
-				w.chain.add(at.Partition, store.Record{Offset: at.Offset, IdempotencyKey: wave[i].IdempotencyKey, Time: p.state.Now})
-			}
 
 			failed = failed || delivery.Err != nil
 			if !delivery.Invalid {
@@ -237,6 +240,26 @@ func (w *worker) send(ctx context.Context, p *permit, rows []store.Row) (map[sto
 	w.mode = batching
 	w.rowsMax = min(2*w.rowsMax, roundRowsMax)
 	return results, nil
+}
+
+// noteStored adds the new records of a wave to the chain. One that has an offset from before the
+// permit shows a loss, whose traces it has just covered, so that loss is stored at once.
+func (w *worker) noteStored(ctx context.Context, p *permit, wave []store.Row, deliveries []Delivery, began time.Time) error {
+	ended := w.cfg.Now()
+	for i, delivery := range deliveries {
+		at := delivery.Stored
+		if at == nil {
+			continue
+		}
+
+		if known := p.topic.Partitions; int(at.Partition) < len(known) && at.Offset < known[at.Partition].End {
+			return cmp.Or(w.cfg.Store.NoteLoss(ctx, p.state.Destination, at.Partition), error(lossError{number: int(at.Partition)}))
+		}
+
+		record := store.Record{Offset: at.Offset, IdempotencyKey: wave[i].IdempotencyKey, Time: p.state.Now}
+		w.chain.add(at.Partition, link{Record: record, sent: began}, ended)
+	}
+	return nil
 }
 
 // mark stores the outcomes of rows, and logs those that need an operator.

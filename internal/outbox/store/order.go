@@ -1,6 +1,9 @@
 package store
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 // Sequence says whether the sequence of the IDs gives new rows their order.
 type Sequence string
@@ -40,24 +43,52 @@ func (s *Store) GrantSequence() string {
 	return s.names.Replace(`GRANT SELECT ON SEQUENCE {sequence} TO PUBLIC;`)
 }
 
+// Order says whether the IDs that a topic's rows have are known to give their order.
+type Order string
+
+// The states of the order.
+const (
+	// OrderConfirmed means that a relay has checked this table, or that an operator vouches for it.
+	OrderConfirmed Order = "confirmed"
+	// OrderUnknown means that no relay has checked this table, whose rows may come from another.
+	OrderUnknown Order = "unknown"
+	// OrderBroken means that a relay has found the Sequence wrong.
+	OrderBroken Order = "broken"
+)
+
+// orderSQL is the Order of a row of {topics}.
+const orderSQL = `CASE WHEN ordered_in IN ('accepted', ` + tableIDSQL + `) THEN 'confirmed' WHEN ordered_in = 'broken' THEN 'broken' ELSE 'unknown' END`
+
+// misorderedSQL is the query of Misordered, with the tolerance in seconds as $2. Comparing the rows of
+// each key takes a sort, so it first looks for any contradiction in the order of the index.
+const misorderedSQL = `
+	WITH pending AS NOT MATERIALIZED (
+		SELECT id, outcome, key, key_bytes, date_part('epoch', created_at) AS time FROM {outbox} WHERE topic = $1 AND outcome IS NULL),
+	sent AS (
+		SELECT id, outcome, key, key_bytes, date_part('epoch', created_at) AS time FROM {outbox} WHERE topic = $1 AND outcome = 'sent'
+		ORDER BY done_at DESC LIMIT 10000)
+	SELECT CASE WHEN (SELECT id FROM pending ORDER BY id LIMIT 1) <= (SELECT max(id) FROM sent) OR EXISTS (
+			SELECT FROM (SELECT max(time) OVER (ORDER BY id) - time AS lag FROM pending) AS lags WHERE lag >= $2::float8)
+		THEN EXISTS (
+			SELECT FROM (
+				SELECT id, outcome, max(id) OVER (
+					PARTITION BY key COLLATE "C", key_bytes ORDER BY time RANGE BETWEEN UNBOUNDED PRECEDING AND $2::float8 PRECEDING) AS earlier
+				FROM (TABLE pending UNION ALL TABLE sent) AS recent WHERE key IS NOT NULL OR key_bytes IS NOT NULL) AS ordered
+			WHERE outcome IS NULL AND id <= earlier)
+		ELSE false END`
+
 // Misordered reports whether a pending row has no higher ID than a row of its record key that has
 // an earlier created_at. It reads all pending rows of the topic, and the last sent ones, which a
 // resend may make pending.
-func (s *Store) Misordered(ctx context.Context, topic string) (misordered bool, err error) {
-	const sentRowsMax = 10_000
+func (s *Store) Misordered(ctx context.Context, state State) (misordered bool, err error) {
+	// Concurrent inserts can take their IDs and their times in different orders. A move takes longer.
+	tolerance := 100 * time.Millisecond
+	if state.Order == OrderBroken {
+		tolerance = time.Microsecond
+	}
 
 	tx := s.begin(resendTimeout)
-	tx.add(`SELECT EXISTS (
-		SELECT FROM (
-			SELECT id, outcome, max(id) OVER (
-				PARTITION BY key COLLATE "C", key_bytes ORDER BY created_at, id ROWS UNBOUNDED PRECEDING EXCLUDE CURRENT ROW) AS earlier
-			FROM (
-				SELECT id, outcome, key, key_bytes, created_at FROM {outbox} WHERE topic = $1 AND outcome IS NULL
-				UNION ALL
-				(SELECT id, outcome, key, key_bytes, created_at FROM {outbox} WHERE topic = $1 AND outcome = 'sent'
-					ORDER BY done_at DESC LIMIT $2)) AS recent
-			WHERE key IS NOT NULL OR key_bytes IS NOT NULL) AS ordered
-		WHERE outcome IS NULL AND id <= earlier)`, topic, sentRowsMax).QueryRow(scanOne(&misordered))
+	tx.add(misorderedSQL, state.Topic, tolerance.Seconds()).QueryRow(scanOne(&misordered))
 	err = tx.commit(ctx, "check the order of the IDs")
 	return misordered, err
 }

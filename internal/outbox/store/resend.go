@@ -106,13 +106,13 @@ func (s *Store) Resend(ctx context.Context, r Resend) (rows int64, incomplete bo
 	return rows, updated[0], nil
 }
 
-// SentBefore returns the idempotency keys of up to limit rows that were the last to be sent in the
-// day before a time. It leaves out those that were first sent longer ago than age.
+// SentBefore returns the idempotency keys of up to limit rows that were the last to be sent
+// before a time. It leaves out those that were first sent longer ago than age.
 func (s *Store) SentBefore(ctx context.Context, topic string, before time.Time, age time.Duration, limit int) (keys []string, err error) {
 	tx := s.begin(transactionTimeout)
 	tx.add(`SELECT idempotency_key FROM (
 			SELECT idempotency_key, first_sent_at FROM {outbox}
-			WHERE topic = $1 AND outcome = 'sent' AND done_at < $2 AND done_at > $2::timestamptz - interval '1 day'
+			WHERE topic = $1 AND outcome = 'sent' AND done_at < $2
 			ORDER BY done_at DESC LIMIT $4) AS last
 		WHERE first_sent_at > statement_timestamp() - make_interval(secs => $3)`,
 		topic, before, age.Seconds(), limit).Query(collect(&keys, pgx.RowTo[string]))

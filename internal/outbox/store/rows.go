@@ -35,8 +35,8 @@ type Row struct {
 	Key, Value, Headers []byte
 	// Bytes is the size of the four fields above.
 	Bytes int64
-	// Omitted means that Key, Value and Headers were not read, because the row exceeds
-	// Selection.BytesMax.
+	// Omitted means that Key, Value and Headers were not read, because the row exceeds a limit of
+	// the Selection.
 	Omitted bool
 	// Started means that the row may have been sent before, and Age is the time since the first
 	// attempt.
@@ -58,14 +58,24 @@ var ErrChanged = errors.New("the rows have changed since they were read")
 
 // ActiveTopics returns up to limit topics that have pending rows. It reads one index entry for
 // each.
-func (s *Store) ActiveTopics(ctx context.Context, limit int) (topics []string, err error) {
+func (s *Store) ActiveTopics(ctx context.Context, limit int) ([]string, error) {
+	return s.activeTopics(ctx, limit, `topic IS NOT NULL`)
+}
+
+// ActiveASCIITopics is ActiveTopics without the names that could cause IsUnreadable, none of which is
+// valid.
+func (s *Store) ActiveASCIITopics(ctx context.Context, limit int) ([]string, error) {
+	return s.activeTopics(ctx, limit, `topic ~ '^[ -~]*$'`)
+}
+
+func (s *Store) activeTopics(ctx context.Context, limit int, condition string) (topics []string, err error) {
 	tx := s.begin(transactionTimeout)
 	tx.add(`WITH RECURSIVE active (topic) AS (
 			(SELECT topic FROM {outbox} WHERE outcome IS NULL ORDER BY topic LIMIT 1)
 			UNION ALL
 			SELECT (SELECT topic FROM {outbox} WHERE outcome IS NULL AND topic > active.topic ORDER BY topic LIMIT 1)
 			FROM active WHERE topic IS NOT NULL)
-		SELECT topic FROM active WHERE topic IS NOT NULL LIMIT $1`, limit).Query(collect(&topics, pgx.RowTo[string]))
+		SELECT topic FROM active WHERE `+condition+` LIMIT $1`, limit).Query(collect(&topics, pgx.RowTo[string]))
 	err = tx.commit(ctx, "look for pending rows")
 	return topics, err
 }
@@ -75,6 +85,10 @@ type Selection struct {
 	Topic    string
 	RowsMax  int
 	BytesMax int64
+	// RowBytesMax is the size above which a row is Omitted, and does not count toward BytesMax.
+	RowBytesMax int64
+	// LastID, unless it is nil, is the highest ID to read.
+	LastID *RowID
 	// SkippedKeys are record keys whose rows are left out.
 	SkippedKeys [][]byte
 }
@@ -82,24 +96,24 @@ type Selection struct {
 // readSQL returns the first pending rows, and the payloads of those that fit into $3 bytes. It
 // subtracts times as numbers, because an application can write infinity.
 const readSQL = `
-	SELECT id, idempotency_key, bytes, total > $3,
-		CASE WHEN total <= $3 THEN key END, CASE WHEN total <= $3 THEN key_bytes END,
-		CASE WHEN total <= $3 THEN value END, CASE WHEN total <= $3 THEN value_bytes END,
-		CASE WHEN total <= $3 THEN headers::text END,
+	SELECT id, idempotency_key, bytes, NOT fits,
+		CASE WHEN fits THEN key END, CASE WHEN fits THEN key_bytes END,
+		CASE WHEN fits THEN value END, CASE WHEN fits THEN value_bytes END,
+		CASE WHEN fits THEN headers::text END,
 		date_part('epoch', statement_timestamp()) - date_part('epoch', first_sent_at), touched
 	FROM (
-		SELECT *, sum(bytes) OVER (ORDER BY id ROWS UNBOUNDED PRECEDING) AS total
+		SELECT *, coalesce(sum(bytes) FILTER (WHERE bytes <= $5) OVER (ORDER BY id ROWS UNBOUNDED PRECEDING), 0) AS total
 		FROM (
 			SELECT id, idempotency_key, key, key_bytes, value, value_bytes, headers, first_sent_at, xmax <> 0 AS touched,
 				octet_length(idempotency_key)::bigint + coalesce(octet_length(key), octet_length(key_bytes), 0)
 					+ coalesce(octet_length(value), octet_length(value_bytes), 0)
 					+ coalesce(octet_length(headers::text), 0) AS bytes
 			FROM {outbox}
-			WHERE topic = $1 AND outcome IS NULL
+			WHERE topic = $1 AND outcome IS NULL AND ($6::bigint IS NULL OR id <= $6)
 				AND ($4::bytea[] IS NULL OR coalesce(coalesce(key_bytes, convert_to(key, 'UTF8')) <> ALL ($4), true))
 			ORDER BY id LIMIT $2) AS pending
-		) AS summed
-	WHERE total - bytes <= $3::bigint
+		) AS summed, LATERAL (SELECT bytes <= $5::bigint AND total <= $3::bigint AS fits) AS size
+	WHERE total - CASE WHEN bytes <= $5 THEN bytes ELSE 0 END <= $3
 	ORDER BY id`
 
 // Read returns a topic's first pending rows in the order of their IDs. If it stops at
@@ -110,7 +124,8 @@ const readSQL = `
 // A.
 func (s *Store) Read(ctx context.Context, selection Selection) (rows []Row, err error) {
 	tx := s.begin(transactionTimeout)
-	tx.add(readSQL, selection.Topic, selection.RowsMax, selection.BytesMax, selection.SkippedKeys).Query(func(source pgx.Rows) error {
+	tx.add(readSQL, selection.Topic, selection.RowsMax, selection.BytesMax, selection.SkippedKeys,
+		selection.RowBytesMax, selection.LastID).Query(func(source pgx.Rows) error {
 		rows, err = scanRows(source)
 		return err
 	})

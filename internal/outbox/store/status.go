@@ -40,15 +40,14 @@ func (t TopicStatus) Failed() int64 { return t.Conflict + t.Rejected + t.Unknown
 // statusSQL subtracts times as numbers, because an application can write infinity.
 const statusSQL = `
 	SELECT topic, coalesce(pending, 0),
-		coalesce((SELECT least(greatest((date_part('epoch', statement_timestamp()) - date_part('epoch', created_at)) * 1000, 0), 9e12)::bigint
-			FROM {outbox} WHERE topic = p.topic AND outcome IS NULL ORDER BY id LIMIT 1), 0),
+		least(greatest((date_part('epoch', statement_timestamp()) - date_part('epoch', oldest)) * 1000, 0), 9e12)::bigint,
 		coalesce(conflict, 0), coalesce(rejected, 0), coalesce(unknown, 0),
 		coalesce(cluster_id, ''), coalesce(topic_id, ''),
 		coalesce(CASE WHEN lease_until > statement_timestamp() THEN lease_owner END, ''),
 		CASE WHEN confirmed_at <= clock_timestamp() THEN confirmed_at END,
 		coalesce(fault, ''), coalesce(needs_resend, false), missing_since
 	FROM {topics}
-	FULL JOIN (SELECT topic, count(*) AS pending FROM {outbox} WHERE outcome IS NULL GROUP BY topic) AS p USING (topic)
+	FULL JOIN (SELECT topic, count(*) AS pending, min(created_at) AS oldest FROM {outbox} WHERE outcome IS NULL GROUP BY topic) AS p USING (topic)
 	FULL JOIN (
 		SELECT topic, count(*) FILTER (WHERE outcome = 'conflict') AS conflict,
 			count(*) FILTER (WHERE outcome = 'rejected') AS rejected, count(*) FILTER (WHERE outcome = 'unknown') AS unknown

@@ -37,6 +37,9 @@ type Store struct {
 	hasPolicies atomic.Bool
 }
 
+// Database returns the database of the table.
+func (s *Store) Database() *Database { return s.db }
+
 // Table returns the Store's table.
 func (s *Store) Table() Table { return s.table }
 

@@ -76,20 +76,18 @@ type State struct {
 	LastRecords Records
 
 	Sequence Sequence
-	// Moved means that the IDs may be out of order, because the rows were copied from another table
-	// or the Sequence has been wrong.
-	Moved   bool
-	tableID string
+	Order    Order
+	tableID  string
 }
 
 func (tx *transaction) addState(list *[]State, topic string) {
 	scan := func(row pgx.CollectableRow) (s State, err error) {
 		err = row.Scan(&s.Topic, &s.IDs.Cluster, &s.IDs.Topic, &s.Epoch, &s.FormerTopicID,
-			&s.Now, &s.ConfirmedAt, &s.Partitions, &s.LastRecords, &s.Sequence, &s.Moved, &s.tableID)
+			&s.Now, &s.ConfirmedAt, &s.Partitions, &s.LastRecords, &s.Sequence, &s.Order, &s.tableID)
 		return s, err
 	}
 	tx.add(`SELECT `+destinationSQL+`, statement_timestamp(), confirmed_at, partitions, last_records, `+sequenceSQL+`,
-			coalesce(ordered_in <> `+tableIDSQL+`, false), `+tableIDSQL+`
+			`+orderSQL+`, `+tableIDSQL+`
 		FROM {topics} WHERE topic = $1`, topic).Query(collect(list, scan))
 }
 
@@ -161,15 +159,24 @@ type Fault struct {
 }
 
 // GiveUp stores a fault and ends the owner's lease, under the conditions of Confirm. It keeps an
-// earlier NeedsResend. After a fault of the Sequence, the State stays Moved until it is confirmed.
+// earlier NeedsResend. After a fault of the Sequence, the State has OrderBroken until it is confirmed.
 func (s *Store) GiveUp(ctx context.Context, state State, owner string, fault Fault) error {
 	tx := s.begin(transactionTimeout)
 	tx.add(`UPDATE {topics}
 		SET lease_owner = $5, lease_until = NULL, fault = nullif($7, ''), needs_resend = needs_resend OR $8,
-			partitions = coalesce(nullif($9::jsonb, 'null'), partitions), ordered_in = CASE WHEN $10 THEN '' ELSE ordered_in END
+			partitions = coalesce(nullif($9::jsonb, 'null'), partitions), ordered_in = CASE WHEN $10 THEN 'broken' ELSE ordered_in END
 		WHERE `+leaseSQL,
 		state.arguments(owner, state.ConfirmedAt, fault.Text, fault.NeedsResend, jsonText(fault.Partitions), state.Sequence.misorders())...)
 	return tx.commit(ctx, "store the topic's fault")
+}
+
+// NoteLoss makes a partition of the last confirmation Incomplete. It raises the epoch, so that no
+// check in progress undoes that.
+func (s *Store) NoteLoss(ctx context.Context, d Destination, partition int32) error {
+	tx := s.begin(transactionTimeout)
+	tx.add(`UPDATE {topics} SET partitions = jsonb_set(partitions, ARRAY[$5::int::text, 'incomplete'], 'true'), epoch = epoch + 1
+		WHERE `+ofDestinationSQL, d.arguments(partition)...)
+	return tx.commit(ctx, "store the loss of records")
 }
 
 // jsonText encodes one of this file's types, which cannot fail.

@@ -17,10 +17,13 @@ func IsUnreadable(err error) bool {
 	return ok && (rejected.Code == invalidByteSequence || rejected.Code == untranslatableCharacter || rejected.Code == programLimitExceeded)
 }
 
-// RejectUnreadable gives the outcome Rejected to all pending rows that cause IsUnreadable. The error
-// of a query does not say which row that is, and only a block can catch it for each.
-func (s *Store) RejectUnreadable(ctx context.Context) error {
+// RejectUnreadable gives the outcome Rejected to all pending rows that cause IsUnreadable, unless they
+// are locked. It returns the highest ID of a topic's rows that it has examined.
+//
+// The error of a query does not say which row has caused it, and only a block can catch it for each.
+func (s *Store) RejectUnreadable(ctx context.Context, topic string) (examined RowID, err error) {
 	tx := s.begin(resendTimeout)
+	tx.add(`SELECT coalesce(max(id), 0) FROM {outbox} WHERE topic = $1 AND outcome IS NULL`, topic).QueryRow(scanOne((*int64)(&examined)))
 	tx.add(`DO {quote}
 		DECLARE
 			pending record;
@@ -32,11 +35,12 @@ func (s *Store) RejectUnreadable(ctx context.Context) error {
 				EXCEPTION WHEN character_not_in_repertoire OR untranslatable_character OR program_limit_exceeded THEN
 					UPDATE {outbox} SET outcome = 'rejected', done_at = statement_timestamp(),
 						detail = format('the row with the id %s cannot be read as UTF-8: %s', id, SQLERRM)
-					WHERE ctid = pending.ctid AND outcome IS NULL;
+					WHERE ctid = (SELECT ctid FROM {outbox} WHERE ctid = pending.ctid AND outcome IS NULL FOR NO KEY UPDATE SKIP LOCKED);
 				END;
 			END LOOP;
 		END {quote}`)
-	return tx.commit(ctx, "reject the rows that cannot be read")
+	err = tx.commit(ctx, "reject the rows that cannot be read")
+	return examined, err
 }
 
 // report commits the statements that add appends, which change nothing. If they meet an unreadable

@@ -81,7 +81,7 @@ func pollOnce(ctx context.Context, s *store.Store) error {
 	const limit = 1000
 
 	topics, topicsErr := s.ActiveTopics(ctx, limit)
-	rows, rowsErr := s.Read(ctx, store.Selection{Topic: topicName, RowsMax: limit, BytesMax: mib})
+	rows, rowsErr := s.Read(ctx, store.Selection{Topic: topicName, RowsMax: limit, BytesMax: mib, RowBytesMax: mib})
 	if len(topics) > 0 || len(rows) > 0 {
 		return fmt.Errorf("a poll found %d topics and %d rows, want none", len(topics), len(rows))
 	}
