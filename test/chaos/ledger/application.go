@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/pgtest"
 )
 
 // The example's names.
@@ -31,6 +32,7 @@ var topics = []string{topic, deadLetterTopic, retryTopic}
 type application struct {
 	// The provider's database is on the ledger's server.
 	shopDB, ledgerDB, providerDB database
+	shopReplica                  *pgtest.Server // stopped until it takes over
 
 	shops, relays, bookkeepers, chargers []*service
 	provider                             *service

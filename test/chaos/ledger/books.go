@@ -33,6 +33,9 @@ type books struct {
 	Balances                             []balance
 	// Leftovers describe the dead letters and whatever else needs an operator.
 	Leftovers []string
+	// Concealed has the keys of sent payments that the topic lacked when `oncemq outbox status`
+	// succeeded.
+	Concealed []string
 }
 
 // group is the output of `oncemq group describe`.
@@ -68,19 +71,7 @@ func (g group) finished() (count int) {
 // wait for the books to agree, so that a lost payment is a violation and not a timeout.
 func (w *world) drain(ctx context.Context) error {
 	w.Logf("stopping the shops")
-	if err := stopAll(ctx, w.shops...); err != nil {
-		return err
-	}
-	err := w.awaitNone(ctx, "the shops' last commits", "SELECT query FROM pg_stat_activity WHERE application_name = 'shop'")
-	if err != nil {
-		return err
-	}
-
-	if err := w.awaitRelaysOnActiveSite(ctx); err != nil {
-		return err
-	}
-	err = w.awaitNone(ctx, "the relays to send all rows", "SELECT idempotency_key FROM oncemq_outbox WHERE outcome IS NULL")
-	if err != nil {
+	if err := chaos.Steps(ctx, w.stopShops, w.awaitAllSent); err != nil {
 		return err
 	}
 
@@ -99,18 +90,38 @@ func (w *world) drain(ctx context.Context) error {
 	return killAll(w.workers()...)
 }
 
+func (w *world) stopShops(ctx context.Context) error {
+	if err := stopAll(ctx, w.shops...); err != nil {
+		return err
+	}
+	return w.awaitNone(ctx, "the shops' last commits", "SELECT query FROM pg_stat_activity WHERE application_name = 'shop'")
+}
+
+// awaitAllSent waits until each row has an outcome that refers to the active topic.
+func (w *world) awaitAllSent(ctx context.Context) error {
+	if err := w.awaitRelaysOnActiveSite(ctx); err != nil {
+		return err
+	}
+	return w.awaitNone(ctx, "the relays to send all rows", pendingSQL)
+}
+
+func (w *world) readPayments(ctx context.Context) ([]payment, error) {
+	return query(ctx, &w.shopDB, pgx.RowToStructByPos[payment], "SELECT id, customer, sequence, cents FROM payments")
+}
+
 // readBooks also saves the books as books.json, because the databases do not outlast the run.
 func (w *world) readBooks(ctx context.Context) (books, error) {
 	var b books
 	var errs [6]error
 	const columns = "SELECT coalesce(idempotency_key, ''), customer, sequence, cents FROM "
 	scan := pgx.RowToStructByPos[payment]
-	b.Payments, errs[0] = query(ctx, &w.shopDB, scan, "SELECT id, customer, sequence, cents FROM payments")
+	b.Payments, errs[0] = w.readPayments(ctx)
 	b.Records, errs[1] = w.readTopic(ctx, w.active, topic)
 	b.Bookings, errs[2] = query(ctx, &w.ledgerDB, scan, columns+"bookings ORDER BY id")
 	b.Charges, errs[3] = query(ctx, &w.providerDB, scan, columns+"charges")
 	b.Balances, errs[4] = query(ctx, &w.ledgerDB, pgx.RowToStructByPos[balance], "SELECT customer, cents FROM balances")
 	b.Leftovers, errs[5] = w.readLeftovers(ctx)
+	b.Concealed = w.statuses.concealed
 	if err := errors.Join(errs[:]...); err != nil {
 		return b, err
 	}
@@ -136,10 +147,21 @@ func (w *world) readLeftovers(ctx context.Context) ([]string, error) {
 		leftovers = append(leftovers, fmt.Sprint("dead letter ", deadLetter))
 	}
 
-	if err := w.Oncemq(ctx, "outbox", "status", "--db", w.shopDB.url); err != nil {
-		leftovers = append(leftovers, err.Error())
+	problem, err := w.auditStatus(ctx)
+	if problem != "" {
+		leftovers = append(leftovers, problem)
 	}
-	return leftovers, nil
+	return leftovers, err
+}
+
+// storedKeys returns the keys of the payments in a site's topic.
+func (w *world) storedKeys(ctx context.Context, s *site) (keySet, error) {
+	records, err := w.readTopic(ctx, s, topic)
+	stored := keySet{}
+	for _, record := range records {
+		stored[record.Key] = true
+	}
+	return stored, err
 }
 
 // readTopic returns the payments of each partition in their order. A record that is no payment gets

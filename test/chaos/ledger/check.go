@@ -23,6 +23,7 @@ const (
 	reordered    = "out of order "
 	wrongBalance = "wrong balance"
 	leftover     = "left for an operator"
+	concealed    = "missing while the status was healthy"
 )
 
 // violations has the cases of each kind of violation.
@@ -54,6 +55,9 @@ func check(b books) violations {
 	v.checkBalances(b)
 	for _, description := range b.Leftovers {
 		v.add(leftover, description)
+	}
+	for _, key := range b.Concealed {
+		v.add(concealed, key)
 	}
 	return v
 }

@@ -27,10 +27,14 @@ func (w *world) startServer(ctx context.Context, name string) (*pgtest.Server, e
 	if err != nil {
 		return nil, err
 	}
+	w.closeServerAtEnd(server, name)
+	return server, nil
+}
+
+func (w *world) closeServerAtEnd(server *pgtest.Server, name string) {
 	w.CloseAtEnd(func() error {
 		return errors.Join(os.WriteFile(w.Path(name+".log"), []byte(server.Log()), 0o644), server.Close())
 	})
-	return server, nil
 }
 
 func (db *database) create(ctx context.Context, schema string) error {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -51,10 +52,11 @@ func (w *world) newLanes() []*lane {
 		}
 	}
 	allNodes := func(context.Context, *rand.Rand) (chaos.Target, error) { return w.allOf(w.active), nil }
+	shopServer := func(context.Context, *rand.Rand) (chaos.Target, error) { return w.shopDB.server, nil }
 
 	lanes := []*lane{
 		{component: "shop", faults: w.killAndPause(oneOf(w.shops...))},
-		{component: "shop's database", faults: w.killAndPause(oneOf(w.shopDB.server))},
+		{component: "shop's database", faults: w.killAndPause(shopServer)},
 		{component: "relay", faults: w.relayFaults()},
 		{component: "node", faults: append(w.killAndPause(oneNode(&w.active)), w.shortFault("kill of all", chaos.Kill, allNodes))},
 		{component: "copier", faults: w.killAndPause(oneOf(w.copier)), needsStandby: true},
@@ -108,13 +110,17 @@ func (w *world) injectFaults(ctx context.Context, length time.Duration) error {
 		w.lanes = w.newLanes()
 	}
 
-	lanes, ctx := errgroup.WithContext(ctx)
+	lanes, ctx := errgroup.WithContext(ctx) // which Wait cancels
+	watched := make(chan error, 1)
+	go func() { watched <- w.watchStatus(ctx) }()
+
 	for _, l := range w.lanes {
 		if !l.needsStandby || w.passive != nil {
 			lanes.Go(func() error { return w.runLane(ctx, l, end) })
 		}
 	}
-	return lanes.Wait()
+	err := lanes.Wait()
+	return errors.Join(err, <-watched)
 }
 
 // runLane injects at least one fault, and further ones that fit before the end.

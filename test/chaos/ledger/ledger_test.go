@@ -27,6 +27,7 @@ func TestCheckerFindsEachViolation(t *testing.T) {
 		reordered + inLedger:     func(b *books) { slices.Reverse(b.Bookings) },
 		wrongBalance:             func(b *books) { b.Balances = b.Balances[1:] },
 		leftover:                 func(b *books) { b.Leftovers = []string{"dead letter"} },
+		concealed:                func(b *books) { b.Concealed = []string{a1.Key} },
 	} {
 		b := books{
 			Payments: []payment{a1, a2, b1},

@@ -54,6 +54,9 @@ func (w *world) loseSite(ctx context.Context) error {
 	if err := w.allOf(w.prod).Kill(); err != nil {
 		return err
 	}
+	if err := w.requireFailedStatus(ctx, "the relays use a lost site"); err != nil {
+		return err
+	}
 	return w.providerDB.exec(ctx, "ALTER TABLE charges DROP CONSTRAINT outage")
 }
 
@@ -118,13 +121,9 @@ func (w *world) measureLoss(ctx context.Context, ends []logEnd) error {
 	if err != nil {
 		return err
 	}
-	records, err := w.readTopic(ctx, w.standby, topic)
+	copied, err := w.storedKeys(ctx, w.standby)
 	if err != nil {
 		return err
-	}
-	copied := keySet{}
-	for _, record := range records {
-		copied[record.Key] = true
 	}
 
 	l := &w.tally.loss

@@ -11,7 +11,7 @@ import (
 // removals has the kinds of violation that the loss of a site causes without each safeguard. The
 // product has no switch for any of them.
 var removals = map[string][]string{
-	"resend":     {missing + atProvider, missing + inLedger, missing + inTopic},
+	"resend":     {missing + atProvider, missing + inLedger, missing + inTopic, concealed},
 	"keys":       {duplicated + inTopic}, // the ledger and the provider still catch these
 	"constraint": {duplicated + inLedger},
 }
@@ -24,13 +24,15 @@ var keylessEdits = planted.Bug{
 	{File: "internal/mirror/comparison.go", Old: "{adminapi.KeysDiffer, c.compareKeys},", New: ""},
 }
 
-// preventResend stores the promoted topic's IDs, so that the relays notice no promotion.
+// preventResend stores the promoted topic's IDs, and erases what the relays know of its partitions. They
+// then notice neither a promotion nor a loss.
 func (w *world) preventResend(ctx context.Context) error {
 	clusterID, topicID, err := w.topicIDs(ctx)
 	if err != nil {
 		return err
 	}
-	return w.shopDB.exec(ctx, "UPDATE oncemq_outbox_topics SET cluster_id = $1, topic_id = $2", clusterID, topicID)
+	return w.shopDB.exec(ctx,
+		"UPDATE oncemq_outbox_topics SET cluster_id = $1, topic_id = $2, partitions = NULL, last_records = NULL", clusterID, topicID)
 }
 
 func (w *world) dropConstraint(ctx context.Context) error {

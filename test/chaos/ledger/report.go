@@ -15,9 +15,10 @@ const (
 	chargedAgain = `"POST /charges HTTP/1.1" 200`
 )
 
-// tally adds up the losses of the first site.
+// tally adds up the losses of the first site and of the shop's database.
 type tally struct {
 	uncopied, backlog, resent int
+	forgotten, unknown        int // by the shop's database
 	loss                      loss
 }
 
@@ -49,6 +50,9 @@ func (w *world) judge(ctx context.Context) error {
 		len(b.Payments), len(b.Records), len(b.Bookings), len(b.Charges))
 	fmt.Fprintf(w.Out, "losses of the site: %d, with %d uncopied payments and %d in the queue\n", w.losses, w.tally.uncopied, w.tally.backlog)
 	fmt.Fprintf(w.Out, "resent by the relays: %d\n", w.tally.resent)
+	fmt.Fprintf(w.Out, "restores and failovers of the shop's database: %d each, with %d forgotten payments and %d unknown rows\n",
+		w.losses, w.tally.forgotten, w.tally.unknown)
+	fmt.Fprintf(w.Out, "outbox status: %d passed, %d failed\n", w.statuses.passed, w.statuses.failed)
 	fmt.Fprintf(w.Out, "redelivered: %d to the ledger, %d to the provider\n", rebooked, recharged)
 	w.reportFaults()
 

@@ -63,10 +63,17 @@ func (w *world) awaitCheckpoint(ctx context.Context) error {
 	})
 }
 
-// failOver follows "Fail over". The workers and the copier are already down. No application stores
-// offsets itself (step 3), and the relays resend by themselves (step 5).
+// failOver follows "Fail over" up to the restart of the clients. The workers and the copier are already
+// down. No application stores offsets itself (step 3), and the relays resend by themselves (step 5).
 func (w *world) failOver(ctx context.Context) error {
-	if err := stopAll(ctx, w.relays...); err != nil {
+	// After SIGTERM, a relay would wait for the lost site for seconds.
+	if err := killAll(w.relays...); err != nil {
+		return err
+	}
+	w.active = w.standby
+	w.passive = nil
+
+	if err := w.tryUnfinishedFailover(ctx); err != nil {
 		return err
 	}
 
@@ -74,19 +81,20 @@ func (w *world) failOver(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	w.active = w.standby
-	w.passive = nil
-
 	if err := w.measureLoss(ctx, promotion.Partitions); err != nil {
 		return err
 	}
-	if w.without == "resend" {
-		if err := w.preventResend(ctx); err != nil {
-			return err
-		}
+	if err := w.requireFailedStatus(ctx, "no relay has followed the promotion"); err != nil {
+		return err
 	}
-	return startAll(ctx, w.clients()...)
+
+	if w.without == "resend" {
+		return w.preventResend(ctx)
+	}
+	return nil
 }
+
+func (w *world) startClients(ctx context.Context) error { return startAll(ctx, w.clients()...) }
 
 // copyBack follows steps 1 to 5 of "Go back".
 func (w *world) copyBack(ctx context.Context) error {
@@ -146,7 +154,7 @@ func (w *world) switchBack(ctx context.Context) error {
 	}
 
 	w.active = w.prod
-	if err := startAll(ctx, w.clients()...); err != nil {
+	if err := w.startClients(ctx); err != nil {
 		return err
 	}
 

@@ -14,7 +14,7 @@ const (
 	pollInterval = 200 * time.Millisecond
 )
 
-// world has all processes of a run. Its fields change only while no fault is being injected.
+// world has all processes of a run. While faults are being injected, only statuses changes.
 type world struct {
 	*chaos.Run
 	config
@@ -29,15 +29,16 @@ type world struct {
 	copier          *service
 	application
 
-	lanes []*lane
-	tally tally
+	lanes    []*lane
+	tally    tally
+	statuses statuses
 }
 
 // play runs the scenario and checks its result.
 func (w *world) play(ctx context.Context) error {
 	steps := []chaos.Step{w.build, w.startSites, w.install, w.keepStandby, w.startApplication}
 	if w.without != "" {
-		steps = append(steps, w.loseSite, w.failOver, w.countResent, w.drain, w.judgeRemoval)
+		steps = append(steps, w.loseSite, w.failOver, w.startClients, w.countResent, w.drain, w.judgeRemoval)
 		return chaos.Steps(ctx, steps...)
 	}
 
@@ -45,8 +46,9 @@ func (w *world) play(ctx context.Context) error {
 	phases := 3*w.losses + 1
 	faults := func(ctx context.Context) error { return w.injectFaults(ctx, w.duration/time.Duration(phases)) }
 	cycle := []chaos.Step{
-		faults, w.loseSite, w.failOver,
-		faults, w.countResent, w.copyBack,
+		w.dumpDatabase, faults, w.restoreDatabase,
+		w.loseSite, w.failOver, w.copyDatabase, w.startClients,
+		faults, w.countResent, w.failOverDatabase, w.copyBack,
 		faults, w.switchBack,
 	}
 	return chaos.Steps(ctx, slices.Concat(steps, slices.Repeat(cycle, w.losses), []chaos.Step{faults, w.drain, w.awaitCheckpoint, w.judge})...)
