@@ -18,18 +18,18 @@ const (
 )
 
 // AwaitConfirmation waits until relays have checked the topics of a table since a time of the
-// database's clock, or have found a fault, or until that is unlikely to happen. began is the same
-// moment by the clock now.
-func AwaitConfirmation(ctx context.Context, db *store.Store, since, began time.Time, now func() time.Time) error {
+// database's clock, or have found a fault. It returns false once that is unlikely to happen. began is
+// the same moment by the clock now.
+func AwaitConfirmation(ctx context.Context, db *store.Store, since, began time.Time, now func() time.Time) (bool, error) {
 	for {
 		topics, leased, err := db.Awaited(ctx, since)
 		waited := now().Sub(began)
 		if err != nil || topics == 0 || waited > leasedWait || waited > unleasedWait && leased == 0 {
-			return err
+			return topics == 0, err
 		}
 
 		if !delay.Sleep(ctx, confirmationPollInterval) {
-			return ctx.Err()
+			return false, ctx.Err()
 		}
 	}
 }

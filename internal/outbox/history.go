@@ -37,24 +37,28 @@ func isRecreated(state store.State, topic Topic) bool {
 	return state.IDs.Cluster == topic.ClusterID && state.IDs != topic.IDs()
 }
 
-// backdate starts the window of the rows that may have been sent since the database last looked at
-// the topic, and returns their number. In a database that was restored, such rows look new.
-//
-// A first_sent_at that is only a little too late is covered by the window's margin. So a relay that
-// runs beside other producers backdates nothing.
-func backdate(ctx context.Context, db *store.Store, state store.State, topic Topic) (rows int64, err error) {
-	tolerance := topic.margin() / 4
-	isRecent := state.ConfirmedAt != nil && state.Now.Sub(*state.ConfirmedAt) < tolerance
+// backdateTolerance is by how much a first_sent_at may be too late, because the window's margin covers
+// that. So a relay that runs beside other producers backdates nothing.
+func (t Topic) backdateTolerance() time.Duration { return t.margin() / 4 }
 
+// mayHaveForgotten reports whether the database may have forgotten sends that matter for the window.
+func mayHaveForgotten(state store.State, topic Topic) bool {
 	// The offsets of a topic that was created again cannot be compared.
 	if isRecreated(state, topic) {
 		state.Partitions, state.LastRecords = nil, nil
 	}
 
-	if isRecent || !hasGrown(state, topic) {
+	isRecent := state.ConfirmedAt != nil && state.Now.Sub(*state.ConfirmedAt) < topic.backdateTolerance()
+	return !isRecent && hasGrown(state, topic)
+}
+
+// backdate starts the window of the rows that may have been sent since the database last looked at
+// the topic, and returns their number. In a database that was restored, such rows look new.
+func backdate(ctx context.Context, db *store.Store, state store.State, topic Topic) (rows int64, err error) {
+	if !mayHaveForgotten(state, topic) {
 		return 0, nil
 	}
-	return db.Backdate(ctx, state, tolerance)
+	return db.Backdate(ctx, state, topic.backdateTolerance())
 }
 
 // witness is a record that a relay has stored. A partition that loses its end loses its last
@@ -91,7 +95,7 @@ type lossError struct {
 
 func (e lossError) Error() string {
 	return fmt.Sprintf("partition %d has lost records or their idempotency keys, as after an accepted loss, a lost majority "+
-		"or a return to disk snapshots; it needs `oncemq outbox resend`, as \"Resend after a restore\" in the manual describes", e.number)
+		"or a return to disk snapshots; it needs `oncemq outbox resend --since TIME` with a time before the loss, as \"Resend after a restore\" in the manual describes", e.number)
 }
 
 // checkForLoss returns a lossError if the topic has less than the database remembers. state must have

@@ -58,8 +58,9 @@ func (k *keeper) verify(ctx context.Context, r *reading) (Topic, error) {
 	}
 
 	rows, err := backdate(ctx, k.cfg.Store, r.State, topic)
-	if rows > 0 {
-		k.worker.log.Warn("topic has records that the database does not remember, so pending rows count as sent before", "rows", rows)
+	if rows > 0 || r.ConfirmedAt != nil && mayHaveForgotten(r.State, topic) {
+		k.worker.log.Warn("topic has records that the database does not remember; if it was restored, see the manual before you insert payments again",
+			"last_check", r.ConfirmedAt, "pending_rows_that_may_be_sent", rows)
 	}
 	return topic, err
 }

@@ -134,14 +134,15 @@ func TestOutboxStatusFailsForOverdueRows(t *testing.T) {
 	s.pay(topic, "a", "b")
 	s.exec(`UPDATE @outbox SET created_at = now() - interval '1 hour' WHERE idempotency_key = 'a'`)
 	s.expect(exitFailure, "oncemq outbox status", "a row is overdue; no relay serves the topic", " 1h")
-	s.expect(exitFailure, "oncemq outbox status --json", `"pending":2,"oldest_pending_ms":3`, `"healthy":false`)
-	s.expect(0, "oncemq outbox status --max-age 2h --json", `"healthy":true`)
 
 	relay := s.startRelay("")
 	scrape := relay.awaitMetrics(map[string]float64{"database_up": 1, fmt.Sprintf("pending_rows{topic=%q}", topic): 2})
 	if age, _ := scrape.Sum("oncemq_outbox_oldest_pending_age_seconds"); age < 3600 || age > 7200 {
 		t.Errorf("age of the oldest row = %v s, want about an hour", age)
 	}
+
+	s.expect(exitFailure, "oncemq outbox status --json", `"pending":2,"oldest_pending_ms":3`, `"problems":["a row is overdue","the topic does not exist`)
+	s.expect(exitFailure, "oncemq outbox status --max-age 2h --json", `"healthy":false,"problems":["the topic does not exist`)
 
 	s.expect(0, "oncemq topic create -p 1 --idempotency-keys "+topic)
 	s.awaitRows("a=sent b=sent")

@@ -10,8 +10,8 @@ import (
 // payAsTenant runs the manual's INSERT with a tenant's schema as the search path.
 func (s *shop) payAsTenant(tenant, topic, name string) {
 	s.t.Helper()
-	s.exec(fmt.Sprintf(`BEGIN; SET LOCAL search_path = %s; INSERT INTO oncemq_outbox (topic, idempotency_key, key, value, created_at)
-		VALUES ('%s', '%s', 'customer', '%[3]s', now() - interval '2 minutes'); COMMIT`, tenant, topic, name))
+	s.exec(fmt.Sprintf(`BEGIN; SET LOCAL search_path = %s; INSERT INTO oncemq_outbox (topic, idempotency_key, key, value)
+		VALUES ('%s', '%s', 'customer', '%[3]s'); COMMIT`, tenant, topic, name))
 }
 
 func TestOutboxTablesOfOtherSchemasAreNamedAndServed(t *testing.T) {
@@ -26,8 +26,7 @@ func TestOutboxTablesOfOtherSchemasAreNamedAndServed(t *testing.T) {
 	relay := s.startRelay("")
 	relay.awaitLog("pending rows in acme.oncemq_outbox")
 	relay.awaitMetrics(map[string]float64{`table_fault{table="acme.oncemq_outbox"}`: 1, `table_fault{table="oncemq_outbox"}`: 0})
-	s.expect(exitFailure, "oncemq outbox status", "Table acme.oncemq_outbox:", "a row is overdue; no relay serves the topic")
-	s.expect(exitFailure, "oncemq outbox status --json", `"table":"acme.oncemq_outbox"`)
+	s.expect(exitFailure, "oncemq outbox status", "Table acme.oncemq_outbox:", "no relay serves the topic")
 	s.expect(0, "oncemq outbox status --table oncemq_outbox", "no rows")
 	relay.stop()
 
@@ -50,7 +49,7 @@ func TestOutboxTablesOfOtherSchemasAreNamedAndServed(t *testing.T) {
 	s.exec(`DROP SCHEMA copy CASCADE; DROP INDEX acme.oncemq_outbox_pending`)
 	fix := s.advised(s.expect(exitFailure, "oncemq outbox status", "acme.oncemq_outbox: table"), "lacks an index.*(CREATE INDEX.*;)")
 	s.exec(fix)
-	s.expect(0, "oncemq outbox status")
+	s.expect(0, "oncemq outbox status --json", `"table":"acme.oncemq_outbox"`)
 
 	s.expect(0, "oncemq outbox resend --all-tables --since -1h --yes", topic+" of acme.oncemq_outbox: made 1 row", topic+" of globex.oncemq_outbox: made 1 row")
 	s.awaitRows("b=sent")

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
@@ -48,7 +47,7 @@ the relays' next check, and so succeeds only if all was well after it began.
 A second table lists each topic's first 20 failed rows, and says how to send or dismiss them.
 
 The exit code is 1 if a row has been pending for longer than --max-age or has failed, if a relay reports a
-fault or none confirms a topic that was sent to, if a resend has needed rows that were deleted, or if a table
+fault or none confirms a topic, if a resend has needed rows that were deleted, or if a table
 cannot be read or lacks an index. Without --table, that holds for all outbox tables of the database.
 
 ` + cmdutil.ClientHelp,
@@ -151,7 +150,8 @@ func (o statusOptions) examine(ctx context.Context, env cmdutil.Env, db *store.S
 	if err := db.Check(ctx); err != nil {
 		return nil, err
 	}
-	if err := outbox.AwaitConfirmation(ctx, db, began.database, began.own, env.Now); err != nil {
+	complete, err := outbox.AwaitConfirmation(ctx, db, began.database, began.own, env.Now)
+	if err != nil {
 		return nil, err
 	}
 	topics, err := db.Status(ctx, outbox.TopicsMax+1)
@@ -161,7 +161,7 @@ func (o statusOptions) examine(ctx context.Context, env cmdutil.Env, db *store.S
 
 	tableErr := db.CheckIndexes(ctx)
 	for _, t := range topics {
-		s := topicStatus{Table: db.Table().String(), TopicStatus: t, Problems: problemsOf(t, o.maxAge, began.database)}
+		s := topicStatus{Table: db.Table().String(), TopicStatus: t, Problems: problemsOf(t, o.maxAge, began.database, complete)}
 		if tableErr != nil {
 			s.Problems = append(s.Problems, "the table has a problem")
 		}
@@ -195,10 +195,9 @@ func failedRows(ctx context.Context, db *store.Store, topic string) (list []fail
 	return list, err
 }
 
-const noRelay = "no relay serves the topic"
-
-// problemsOf requires a confirmation from after the time since, unless nothing was sent yet.
-func problemsOf(t store.TopicStatus, maxAge time.Duration, since time.Time) (problems []string) {
+// problemsOf requires a confirmation from after the time since. complete means that all topics had
+// one a moment ago, so a topic without IDs has got its first row since.
+func problemsOf(t store.TopicStatus, maxAge time.Duration, since time.Time, complete bool) (problems []string) {
 	if t.OldestPendingMillis > maxAge.Milliseconds() {
 		problems = append(problems, "a row is overdue")
 	}
@@ -215,11 +214,11 @@ func problemsOf(t store.TopicStatus, maxAge time.Duration, since time.Time) (pro
 	switch {
 	case t.Fault != "":
 		problems = append(problems, t.Fault)
-	case t.ClusterID == "":
+	case t.ClusterID == "" && (complete || t.Pending == 0):
 	case t.Relay == "":
-		problems = append(problems, noRelay)
+		problems = append(problems, "no relay serves the topic")
 	case t.ConfirmedAt == nil || t.ConfirmedAt.Before(since):
-		problems = append(problems, "the relay has not confirmed the topic in time")
+		problems = append(problems, "the relay has not confirmed the topic in time, because it is stalled or of an earlier release")
 	}
 	return problems
 }
@@ -255,12 +254,7 @@ func printTopics(w io.Writer, list []topicStatus) error {
 			oldest = (time.Duration(s.OldestPendingMillis) * time.Millisecond).Truncate(time.Second).String()
 		}
 
-		// Before the first row is sent, a missing relay is no problem until that row is overdue.
-		notes := slices.Clone(s.Problems)
-		if s.ClusterID == "" && s.Fault == "" && s.Pending > 0 {
-			notes = append(notes, noRelay)
-		}
-		table.Add(s.Topic, s.Pending, oldest, s.Failed(), cmp.Or(s.Relay, "-"), cmp.Or(strings.Join(notes, "; "), "ok"))
+		table.Add(s.Topic, s.Pending, oldest, s.Failed(), cmp.Or(s.Relay, "-"), cmp.Or(strings.Join(s.Problems, "; "), "ok"))
 	}
 	return table.Print(w)
 }

@@ -1,7 +1,6 @@
 -- This moves the sequence of an outbox past its rows. The room is for inserts in the meantime.
-SELECT setval(name, highest + 1000)
-FROM pg_get_serial_sequence({outbox_text}, 'id') AS name, (SELECT max(id) AS highest FROM {outbox}) AS ids
-WHERE highest >= nextval(name);
+SELECT CASE WHEN highest >= nextval(name) THEN setval(name, highest + 1000) ELSE currval(name) END AS last_id
+FROM pg_get_serial_sequence({outbox_text}, 'id') AS name, (SELECT max(id) AS highest FROM {outbox}) AS ids;
 
 -- The pending rows then get new ids, in the order of created_at. Inserts wait for that.
 DO {quote}

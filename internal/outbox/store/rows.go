@@ -56,6 +56,13 @@ type Result struct {
 // that the database has lost commits. Some of the rows may have been updated.
 var ErrChanged = errors.New("the rows have changed since they were read")
 
+// activeSQL begins a query with the table active, which has the topics with pending rows and a NULL.
+const activeSQL = `WITH RECURSIVE active (topic) AS (
+	(SELECT topic FROM {outbox} WHERE outcome IS NULL ORDER BY topic LIMIT 1)
+	UNION ALL
+	SELECT (SELECT topic FROM {outbox} WHERE outcome IS NULL AND topic > active.topic ORDER BY topic LIMIT 1)
+	FROM active WHERE topic IS NOT NULL) `
+
 // ActiveTopics returns up to limit topics that have pending rows. It reads one index entry for
 // each.
 func (s *Store) ActiveTopics(ctx context.Context, limit int) ([]string, error) {
@@ -70,12 +77,7 @@ func (s *Store) ActiveASCIITopics(ctx context.Context, limit int) ([]string, err
 
 func (s *Store) activeTopics(ctx context.Context, limit int, condition string) (topics []string, err error) {
 	tx := s.begin(transactionTimeout)
-	tx.add(`WITH RECURSIVE active (topic) AS (
-			(SELECT topic FROM {outbox} WHERE outcome IS NULL ORDER BY topic LIMIT 1)
-			UNION ALL
-			SELECT (SELECT topic FROM {outbox} WHERE outcome IS NULL AND topic > active.topic ORDER BY topic LIMIT 1)
-			FROM active WHERE topic IS NOT NULL)
-		SELECT topic FROM active WHERE `+condition+` LIMIT $1`, limit).Query(collect(&topics, pgx.RowTo[string]))
+	tx.add(activeSQL+`SELECT topic FROM active WHERE `+condition+` LIMIT $1`, limit).Query(collect(&topics, pgx.RowTo[string]))
 	err = tx.commit(ctx, "look for pending rows")
 	return topics, err
 }

@@ -63,13 +63,14 @@ func (s *Store) Status(ctx context.Context, limit int) (topics []TopicStatus, er
 	return topics, err
 }
 
-// Awaited counts the topics that were sent to, and whose last result is from before a time. A fault
-// without a lease counts as current. leased of these topics have a relay.
+// Awaited counts the topics that were sent to or have pending rows, and whose last result is from before
+// a time. A fault without a lease counts as current. leased of these topics have a relay.
 func (s *Store) Awaited(ctx context.Context, since time.Time) (topics, leased int, err error) {
 	tx := s.begin(transactionTimeout)
-	tx.add(`SELECT count(*) FILTER (WHERE leased OR fault IS NULL), count(*) FILTER (WHERE leased)
-		FROM {topics}, coalesce(lease_until > statement_timestamp(), false) AS leased
-		WHERE cluster_id IS NOT NULL AND (leased AND confirmed_at BETWEEN $1 AND clock_timestamp()) IS NOT TRUE`, since).QueryRow(scanOne(&topics, &leased))
+	tx.add(activeSQL+`SELECT count(*) FILTER (WHERE leased OR fault IS NULL), count(*) FILTER (WHERE leased)
+		FROM {topics} FULL JOIN active USING (topic), coalesce(lease_until > statement_timestamp(), false) AS leased
+		WHERE (cluster_id IS NOT NULL OR active.topic IS NOT NULL) AND (leased AND confirmed_at BETWEEN $1 AND clock_timestamp()) IS NOT TRUE`,
+		since).QueryRow(scanOne(&topics, &leased))
 	err = tx.commit(ctx, "read the status")
 	return topics, leased, err
 }
