@@ -28,6 +28,9 @@ type Cluster interface {
 	Promotion(ctx context.Context, topic string) (*adminclient.Promotion, error)
 	// FindKeys returns the offset of each query's record, or -1 if the topic lacks the key.
 	FindKeys(ctx context.Context, topic string, queries []adminclient.KeyQuery) ([]int64, error)
+	// ForgottenKey returns the idempotency key of a record since a time that the topic has and would
+	// store again, or nothing if it finds none in a sample.
+	ForgottenKey(ctx context.Context, topic Topic, since time.Time) (string, error)
 	// NewSender returns a Sender that writes only to the topic with these IDs. The caller closes
 	// it.
 	NewSender(Target) (Sender, error)

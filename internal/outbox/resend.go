@@ -3,6 +3,7 @@ package outbox
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -56,6 +57,12 @@ type Resend struct {
 	// Lacking is the idempotency key of a row from before Since that the topic lacks too, or empty
 	// if none was found.
 	Lacking string
+	// Forgotten is the idempotency key of a record that the topic has and would store again, or empty
+	// if none was found.
+	Forgotten string
+
+	// endsLoss means that the topic lacks rows, and that no relay goes on without this Resend.
+	endsLoss bool
 
 	db    *store.Store
 	state store.State
@@ -123,15 +130,39 @@ func PlanResend(ctx context.Context, db *store.Store, cluster Cluster, name stri
 	}
 
 	r := newResend(db, state, topic, promotion)
+	if r.endsLoss, err = hasLoss(ctx, cluster, state, topic); err != nil {
+		return r, err
+	}
+
+	// A recovery can leave records without their keys. A record is a little older than its row's mark.
+	oldest := slices.MaxFunc([]time.Time{since.Add(-checkpointMargin), now().Add(-topic.AgeMax())}, time.Time.Compare)
+	if r.Forgotten, err = cluster.ForgottenKey(ctx, topic, oldest); err != nil {
+		return r, err
+	}
+	if r.Forgotten != "" {
+		r.KeysSince = &state.Now
+	}
+
 	err = r.beginAt(ctx, cluster, since)
 	return r, err
 }
 
-// IsTooLate reports whether the Resend leaves out rows that the topic has lost. A topic that was
-// created again lacks all rows, and one that was promoted without its keys cannot tell.
-func (r Resend) IsTooLate() bool {
-	return r.Lacking != "" && !isRecreated(r.state, r.topic) && r.KeysSince == nil
+// hasLoss reports whether a topic may lack rows that it, its backup or its source has had.
+func hasLoss(ctx context.Context, cluster Cluster, state store.State, topic Topic) (bool, error) {
+	if state.IDs != topic.IDs() {
+		return !isRecreated(state, topic), nil
+	}
+
+	err := checkForLoss(ctx, cluster, state, topic, true)
+	if _, lost := errors.AsType[lossError](err); lost {
+		return true, nil
+	}
+	return false, err
 }
+
+// IsTooLate reports whether the Resend ends a loss and leaves out some of its rows. A topic that lacks
+// keys cannot tell.
+func (r Resend) IsTooLate() bool { return r.endsLoss && r.Lacking != "" && r.KeysSince == nil }
 
 // Count says what Run would do.
 func (r Resend) Count(ctx context.Context) (store.ResendCount, error) {

@@ -32,31 +32,36 @@ func (s *shop) wantLossNoticed(records string) {
 	s.wantRecords("payments", records)
 }
 
-func TestOutboxNoticesAnAcceptedLoss(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		corrupt string
-		from    int
-		records string
-	}{
-		"of the end":       {"second-payment", 1, "first-payment second-payment third-payment"},
-		"of the beginning": {"first-payment", 0, "second-payment third-payment first-payment"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
-			s := newShop(t, b.Addr())
-			s.expect(0, "oncemq topic create payments -p 1 --idempotency-keys")
-			s.startRelay("")
-			s.paySingly("first-payment", "second-payment", "third-payment")
+// shopAfterAcceptedLoss sends three payments, and gives up the offsets around one of them.
+func shopAfterAcceptedLoss(t *testing.T, corrupt string, from int) *shop {
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
+	s := newShop(t, b.Addr())
+	s.expect(0, "oncemq topic create payments -p 1 --idempotency-keys")
+	s.startRelay("")
+	s.paySingly("first-payment", "second-payment", "third-payment")
 
-			terminate(t, b)
-			corruptText(t, b.Config().Data, c.corrupt)
-			mustAcceptLoss(t, b.Config().Data, "payments/0", c.from, "is repaired")
-			ownBroker(t, b.Config())
-			s.wantLossNoticed(c.records)
-		})
-	}
+	terminate(t, b)
+	corruptText(t, b.Config().Data, corrupt)
+	mustAcceptLoss(t, b.Config().Data, "payments/0", from, "is repaired")
+	ownBroker(t, b.Config())
+	return s
+}
+
+func TestOutboxNoticesAnAcceptedLossOfTheEnd(t *testing.T) {
+	t.Parallel()
+	shopAfterAcceptedLoss(t, "second-payment", 1).wantLossNoticed("first-payment second-payment third-payment")
+}
+
+// This loss also takes the idempotency keys of the intact records.
+func TestOutboxResendsNothingAfterAnAcceptedLossOfKeys(t *testing.T) {
+	t.Parallel()
+	s := shopAfterAcceptedLoss(t, "first-payment", 0)
+	s.awaitOutput("oncemq outbox status", "partition 0 has lost records")
+
+	s.expect(0, "oncemq outbox resend --since -1h --yes", `has records without their idempotency keys, such as "second-payment"`)
+	s.wantRows("first-payment=unknown second-payment=unknown third-payment=unknown")
+	s.expect(exitFailure, "oncemq outbox status", "3 rows failed")
+	s.wantRecords("payments", "second-payment third-payment")
 }
 
 func TestOutboxNoticesARecoveredMajority(t *testing.T) {

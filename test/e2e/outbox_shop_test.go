@@ -117,7 +117,7 @@ func (s *shop) awaitRows(want string) {
 // wantRecords checks the values in a topic with one partition.
 func (s *shop) wantRecords(topic, want string) {
 	s.t.Helper()
-	if got := strings.Join(strings.Fields(s.expect(0, "oncemq consume -e "+topic)), " "); got != want {
+	if got := strings.Join(strings.Fields(s.expect(0, "oncemq consume -e "+topic+" 2>/dev/null")), " "); got != want {
 		s.t.Fatalf("topic %s has %q, want %q", topic, got, want)
 	}
 }

@@ -38,10 +38,10 @@ after a restore or an accepted loss, or for a topic that was created again. A pr
 TIME is 2026-01-31T15:04Z, a time as psql prints it, a local time, or -2h for two hours ago by the database's
 clock. Choose a time well before the loss, such as ten minutes before the start of the last backup.
 -0s sends nothing again. After a promotion that no relay has seen yet, the rows that the standby may
-lack are always included. The command fails if the topic also lacks the last rows before TIME.
+lack are always included. After a loss, the command fails if the last rows before TIME are missing too.
 
 A row that was first sent before the topic's window for idempotency keys is not sent, because it could be
-stored twice. It gets the outcome "unknown". So does one from before a promotion that lacked idempotency keys.
+stored twice. It gets the outcome "unknown". So does every row if the topic has lost idempotency keys.
 --force sends such rows too, and those that are unknown already.
 
 ` + cmdutil.ConfirmHelp + "\n\n" + cmdutil.ClientHelp,
@@ -211,7 +211,9 @@ func (o resendOptions) printPlan(env cmdutil.Env, plan []plannedResend) error {
 
 	reporter := env.Reporter()
 	for _, p := range plan {
-		if p.Lacking != "" {
+		if p.Forgotten != "" {
+			reporter.Printf("warning: topic %s has records without their idempotency keys, such as %q", p.name, p.Forgotten)
+		} else if p.Lacking != "" {
 			reporter.Printf("warning: topic %s also lacks the key %q of a row that was sent before that time", p.name, p.Lacking)
 		} else if p.Rows == 0 && p.From.IDs != p.To && p.From.IDs != (store.IDs{}) {
 			reporter.Printf("warning: topic %s has other IDs, and no row was sent since that time; choose an earlier one if it lacks records", p.name)

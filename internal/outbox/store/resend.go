@@ -84,7 +84,7 @@ func (s *Store) Resend(ctx context.Context, r Resend) (rows int64, incomplete bo
 
 	if r.KeysSince != nil && !r.Force {
 		tx.add(`UPDATE {outbox} SET outcome = 'unknown', done_at = statement_timestamp(),
-				detail = 'the record may be stored, and the topic was promoted without all its idempotency keys'
+				detail = 'the record may be stored, and the topic lacks the idempotency keys of some records'
 			WHERE `+unchanged+` AND topic = $1 AND outcome IS NULL AND first_sent_at < $5`, r.From.arguments(r.KeysSince)...)
 	}
 

@@ -135,6 +135,10 @@ func (instantCluster) FindKeys(_ context.Context, _ string, queries []adminclien
 	return make([]int64, len(queries)), nil
 }
 
+func (instantCluster) ForgottenKey(context.Context, outbox.Topic, time.Time) (string, error) {
+	return "", nil
+}
+
 func (instantCluster) Promotion(context.Context, string) (*adminclient.Promotion, error) {
 	return nil, nil
 }
