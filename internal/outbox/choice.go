@@ -25,7 +25,7 @@ func (w *worker) choose(ctx context.Context, p *permit) (c choice, release func(
 	limit := w.fairness.limit()
 	rowsMax := min(w.rowsMax, limit.rows())
 
-	read, release, err := w.read(ctx, p.topic, rowsMax)
+	read, release, err := w.read(ctx, p, rowsMax)
 	if err != nil {
 		return c, nil, err
 	}
@@ -56,9 +56,14 @@ func (w *worker) choose(ctx context.Context, p *permit) (c choice, release func(
 
 // read returns the next rows. The caller calls release when it no longer holds them, unless err is
 // set.
-func (w *worker) read(ctx context.Context, topic Topic, rowsMax int) (rows []store.Row, release func(), err error) {
+func (w *worker) read(ctx context.Context, p *permit, rowsMax int) (rows []store.Row, release func(), err error) {
 	selection := store.Selection{
-		Topic: w.topic, RowsMax: rowsMax, BytesMax: roundBytesMax, RowBytesMax: min(topic.BytesMax, rowBytesMax), SkippedKeys: w.fairness.skipped,
+		Topic:       w.topic,
+		ConfirmedAt: p.state.Now,
+		RowsMax:     rowsMax,
+		BytesMax:    roundBytesMax,
+		RowBytesMax: min(p.topic.BytesMax, rowBytesMax),
+		SkippedKeys: w.fairness.skipped,
 	}
 	for {
 		reserved := min(selection.BytesMax, relayBytesMax/2)

@@ -149,7 +149,7 @@ func (w *worker) round(ctx context.Context, p *permit) (more bool, err error) {
 func (w *worker) deliver(ctx context.Context, p *permit, rows []store.Row) error {
 	var starting, marking errgroup.Group
 	start := func(chunk []store.Row) {
-		starting.Go(func() error { return w.cfg.Store.Start(ctx, p.state, chunk) })
+		starting.Go(func() error { return w.cfg.Store.Start(ctx, p.state.Destination, chunk) })
 	}
 
 	chunks := slices.Collect(slices.Chunk(rows, chunkRowsMax))

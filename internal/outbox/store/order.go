@@ -60,19 +60,21 @@ const (
 const orderSQL = `CASE WHEN ordered_in IN ('accepted', ` + tableIDSQL + `) THEN 'confirmed' WHEN ordered_in = 'broken' THEN 'broken' ELSE 'unknown' END`
 
 // misorderedSQL is the query of Misordered, with the tolerance in seconds as $2. Comparing the rows of
-// each key takes a sort, so it first looks for any contradiction in the order of the index.
+// each key takes a sort, so it first looks for a contradiction between neighbors in the index.
 const misorderedSQL = `
 	WITH pending AS NOT MATERIALIZED (
-		SELECT id, outcome, key, key_bytes, date_part('epoch', created_at) AS time FROM {outbox} WHERE topic = $1 AND outcome IS NULL),
+		SELECT id, outcome, key, key_bytes, created_at FROM {outbox} WHERE topic = $1 AND outcome IS NULL),
 	sent AS (
-		SELECT id, outcome, key, key_bytes, date_part('epoch', created_at) AS time FROM {outbox} WHERE topic = $1 AND outcome = 'sent'
+		SELECT id, outcome, key, key_bytes, created_at FROM {outbox} WHERE topic = $1 AND outcome = 'sent'
 		ORDER BY done_at DESC LIMIT 10000)
 	SELECT CASE WHEN (SELECT id FROM pending ORDER BY id LIMIT 1) <= (SELECT max(id) FROM sent) OR EXISTS (
-			SELECT FROM (SELECT max(time) OVER (ORDER BY id) - time AS lag FROM pending) AS lags WHERE lag >= $2::float8)
+			SELECT FROM (SELECT created_at, lag(created_at) OVER (ORDER BY id ROWS CURRENT ROW) AS previous FROM pending) AS pairs
+			WHERE previous > created_at AND date_part('epoch', previous) - date_part('epoch', created_at) >= $2::float8)
 		THEN EXISTS (
 			SELECT FROM (
 				SELECT id, outcome, max(id) OVER (
-					PARTITION BY key COLLATE "C", key_bytes ORDER BY time RANGE BETWEEN UNBOUNDED PRECEDING AND $2::float8 PRECEDING) AS earlier
+					PARTITION BY key COLLATE "C", key_bytes ORDER BY date_part('epoch', created_at)
+					RANGE BETWEEN UNBOUNDED PRECEDING AND $2::float8 PRECEDING) AS earlier
 				FROM (TABLE pending UNION ALL TABLE sent) AS recent WHERE key IS NOT NULL OR key_bytes IS NOT NULL) AS ordered
 			WHERE outcome IS NULL AND id <= earlier)
 		ELSE false END`
@@ -84,7 +86,7 @@ func (s *Store) Misordered(ctx context.Context, state State) (misordered bool, e
 	// Concurrent inserts can take their IDs and their times in different orders. A move takes longer.
 	tolerance := 100 * time.Millisecond
 	if state.Order == OrderBroken {
-		tolerance = time.Microsecond
+		tolerance = time.Microsecond / 2
 	}
 
 	tx := s.begin(resendTimeout)

@@ -84,9 +84,11 @@ func (s *Store) activeTopics(ctx context.Context, limit int, condition string) (
 
 // Selection limits the rows that Read returns.
 type Selection struct {
-	Topic    string
-	RowsMax  int
-	BytesMax int64
+	Topic string
+	// ConfirmedAt is State.Now of the confirmation that permits sending.
+	ConfirmedAt time.Time
+	RowsMax     int
+	BytesMax    int64
 	// RowBytesMax is the size above which a row is Omitted, and does not count toward BytesMax.
 	RowBytesMax int64
 	// LastID, unless it is nil, is the highest ID to read.
@@ -102,7 +104,7 @@ const readSQL = `
 		CASE WHEN fits THEN key END, CASE WHEN fits THEN key_bytes END,
 		CASE WHEN fits THEN value END, CASE WHEN fits THEN value_bytes END,
 		CASE WHEN fits THEN headers::text END,
-		date_part('epoch', statement_timestamp()) - date_part('epoch', first_sent_at), touched
+		CASE WHEN first_sent_at IS NOT NULL THEN date_part('epoch', statement_timestamp()) - date_part('epoch', first_sent_at) END, touched
 	FROM (
 		SELECT *, coalesce(sum(bytes) FILTER (WHERE bytes <= $5) OVER (ORDER BY id ROWS UNBOUNDED PRECEDING), 0) AS total
 		FROM (
@@ -118,8 +120,15 @@ const readSQL = `
 	WHERE total - CASE WHEN bytes <= $5 THEN bytes ELSE 0 END <= $3
 	ORDER BY id`
 
+// stillConfirmedSQL is true if the topic $1 was confirmed at the time $2 or later, and its IDs still
+// give the order. A database that was restored lacks that confirmation, and one that was moved has
+// another table.
+const stillConfirmedSQL = `SELECT EXISTS (SELECT FROM {topics}
+	WHERE topic = $1 AND confirmed_at >= $2 AND ordered_in = ` + tableIDSQL + ` AND ` + sequenceSQL + ` = 'in order')`
+
 // Read returns a topic's first pending rows in the order of their IDs. If it stops at
-// Selection.BytesMax, the last row is Omitted.
+// Selection.BytesMax, the last row is Omitted. The error is ErrChanged if the confirmation does not
+// cover the rows.
 //
 // IDs commit out of order, so every call starts at the lowest pending ID and uses one snapshot. If
 // row A committed before row B was inserted, A has the lower ID, and a snapshot that has B also has
@@ -131,7 +140,14 @@ func (s *Store) Read(ctx context.Context, selection Selection) (rows []Row, err 
 		rows, err = scanRows(source)
 		return err
 	})
+
+	var confirmed bool
+	tx.add(stillConfirmedSQL, selection.Topic, selection.ConfirmedAt).QueryRow(scanOne(&confirmed))
+
 	err = tx.commit(ctx, "read pending rows")
+	if err == nil && len(rows) > 0 && !confirmed {
+		return nil, ErrChanged
+	}
 	return rows, err
 }
 
@@ -205,12 +221,8 @@ func (s *Store) Unlocked(ctx context.Context, d Destination, rows []Row) (ids []
 }
 
 // Start commits first_sent_at for those rows that are not Started, which also makes them durable.
-// state must have been confirmed. After an error, which may be ErrChanged, no row may be sent.
-func (s *Store) Start(ctx context.Context, state State, rows []Row) error {
-	// A database that was restored lacks the confirmation, and one that was moved has another table.
-	const stillConfirmed = `(SELECT confirmed_at >= $8 AND ordered_in = ` + tableIDSQL + ` AND ` + sequenceSQL + ` = 'in order'
-		FROM {topics} WHERE topic = $1)`
-
+// After an error, which may be ErrChanged, none may be sent.
+func (s *Store) Start(ctx context.Context, d Destination, rows []Row) error {
 	fresh := make([]Row, 0, len(rows))
 	for _, row := range rows {
 		if !row.Started {
@@ -223,9 +235,8 @@ func (s *Store) Start(ctx context.Context, state State, rows []Row) error {
 
 	var changed int64
 	tx := s.begin(transactionTimeout)
-	tx.excludeResend(state.Topic)
-	tx.addCounted(&changed, `UPDATE {outbox} SET first_sent_at = statement_timestamp()`+ofRowsSQL+` AND first_sent_at IS NULL AND `+stillConfirmed,
-		rowArguments(state.Destination, fresh, state.Now)...)
+	tx.excludeResend(d.Topic)
+	tx.addCounted(&changed, `UPDATE {outbox} SET first_sent_at = statement_timestamp()`+ofRowsSQL+` AND first_sent_at IS NULL`, rowArguments(d, fresh)...)
 	if err := tx.commit(ctx, "set first_sent_at"); err != nil {
 		return err
 	}
