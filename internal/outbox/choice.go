@@ -59,7 +59,6 @@ func (w *worker) choose(ctx context.Context, p *permit) (c choice, release func(
 func (w *worker) read(ctx context.Context, p *permit, rowsMax int) (rows []store.Row, release func(), err error) {
 	selection := store.Selection{
 		Topic:       w.topic,
-		ConfirmedAt: p.state.Now,
 		RowsMax:     rowsMax,
 		BytesMax:    roundBytesMax,
 		RowBytesMax: min(p.topic.BytesMax, rowBytesMax),

@@ -16,8 +16,8 @@
 //  3. A row is written only to the cluster and the topic whose IDs are stored, and is marked only
 //     while they still are.
 //  4. The stored IDs change only in the transaction that makes the missing rows pending again.
-//  5. A row is read for sending only from a table that has the permit's confirmation, and whose sequence is
-//     ahead of its rows.
+//  5. A row is started only in a database that has the permit's confirmation, and is sent only if the
+//     table's sequence was ahead of its rows after the row was read.
 //  6. A partition's last record is replaced in the database only while the topic still has it, or by
 //     a resend.
 //

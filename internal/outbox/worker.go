@@ -149,12 +149,15 @@ func (w *worker) round(ctx context.Context, p *permit) (more bool, err error) {
 func (w *worker) deliver(ctx context.Context, p *permit, rows []store.Row) error {
 	var starting, marking errgroup.Group
 	start := func(chunk []store.Row) {
-		starting.Go(func() error { return w.cfg.Store.Start(ctx, p.state.Destination, chunk) })
+		starting.Go(func() error { return w.cfg.Store.Start(ctx, p.state, chunk) })
 	}
 
 	chunks := slices.Collect(slices.Chunk(rows, chunkRowsMax))
 	if len(chunks) > 0 {
 		start(chunks[0])
+
+		// This takes no time while the database syncs the start.
+		starting.Go(func() error { return w.cfg.Store.CheckOrder(ctx, w.topic) })
 	}
 
 	var sendErr error

@@ -101,6 +101,7 @@ var indexes = []struct{ kind, definition string }{
 func (s *Store) CheckIndexes(ctx context.Context) error {
 	var found []string
 	tx := s.begin(transactionTimeout)
+	tx.add(`SET LOCAL quote_all_identifiers = off`)
 	tx.add(`SELECT pg_get_indexdef(indexrelid) FROM pg_index WHERE indrelid = to_regclass({outbox_text}) AND indisvalid`).
 		Query(collect(&found, pgx.RowTo[string]))
 	if err := tx.commit(ctx, "check the indexes"); err != nil {

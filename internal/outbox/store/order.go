@@ -38,6 +38,19 @@ const sequenceSQL = `coalesce((
 // replication, and not when a physical replica takes over.
 const tableIDSQL = `(SELECT system_identifier || '/' || {outbox_text}::regclass::oid FROM pg_control_system())`
 
+// CheckOrder returns ErrChanged unless the table is the one in which a topic's order was confirmed,
+// and the sequence is still in order.
+func (s *Store) CheckOrder(ctx context.Context, topic string) error {
+	var inOrder bool
+	tx := s.begin(transactionTimeout)
+	tx.add(`SELECT EXISTS (SELECT FROM {topics} WHERE topic = $1 AND ordered_in = `+tableIDSQL+` AND `+sequenceSQL+` = 'in order')`,
+		topic).QueryRow(scanOne(&inOrder))
+	if err := tx.commit(ctx, "check the sequence"); err != nil || inOrder {
+		return err
+	}
+	return ErrChanged
+}
+
 // GrantSequence returns the statement that ends SequenceUnreadable.
 func (s *Store) GrantSequence() string {
 	return s.names.Replace(`GRANT SELECT ON SEQUENCE {sequence} TO PUBLIC;`)

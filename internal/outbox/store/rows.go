@@ -84,11 +84,9 @@ func (s *Store) activeTopics(ctx context.Context, limit int, condition string) (
 
 // Selection limits the rows that Read returns.
 type Selection struct {
-	Topic string
-	// ConfirmedAt is State.Now of the confirmation that permits sending.
-	ConfirmedAt time.Time
-	RowsMax     int
-	BytesMax    int64
+	Topic    string
+	RowsMax  int
+	BytesMax int64
 	// RowBytesMax is the size above which a row is Omitted, and does not count toward BytesMax.
 	RowBytesMax int64
 	// LastID, unless it is nil, is the highest ID to read.
@@ -120,15 +118,8 @@ const readSQL = `
 	WHERE total - CASE WHEN bytes <= $5 THEN bytes ELSE 0 END <= $3
 	ORDER BY id`
 
-// stillConfirmedSQL is true if the topic $1 was confirmed at the time $2 or later, and its IDs still
-// give the order. A database that was restored lacks that confirmation, and one that was moved has
-// another table.
-const stillConfirmedSQL = `SELECT EXISTS (SELECT FROM {topics}
-	WHERE topic = $1 AND confirmed_at >= $2 AND ordered_in = ` + tableIDSQL + ` AND ` + sequenceSQL + ` = 'in order')`
-
 // Read returns a topic's first pending rows in the order of their IDs. If it stops at
-// Selection.BytesMax, the last row is Omitted. The error is ErrChanged if the confirmation does not
-// cover the rows.
+// Selection.BytesMax, the last row is Omitted.
 //
 // IDs commit out of order, so every call starts at the lowest pending ID and uses one snapshot. If
 // row A committed before row B was inserted, A has the lower ID, and a snapshot that has B also has
@@ -140,14 +131,7 @@ func (s *Store) Read(ctx context.Context, selection Selection) (rows []Row, err 
 		rows, err = scanRows(source)
 		return err
 	})
-
-	var confirmed bool
-	tx.add(stillConfirmedSQL, selection.Topic, selection.ConfirmedAt).QueryRow(scanOne(&confirmed))
-
 	err = tx.commit(ctx, "read pending rows")
-	if err == nil && len(rows) > 0 && !confirmed {
-		return nil, ErrChanged
-	}
 	return rows, err
 }
 
@@ -221,8 +205,9 @@ func (s *Store) Unlocked(ctx context.Context, d Destination, rows []Row) (ids []
 }
 
 // Start commits first_sent_at for those rows that are not Started, which also makes them durable.
-// After an error, which may be ErrChanged, none may be sent.
-func (s *Store) Start(ctx context.Context, d Destination, rows []Row) error {
+// It needs the confirmation of state, which a database that was restored lacks. After an error, which
+// may be ErrChanged, no row may be sent.
+func (s *Store) Start(ctx context.Context, state State, rows []Row) error {
 	fresh := make([]Row, 0, len(rows))
 	for _, row := range rows {
 		if !row.Started {
@@ -235,8 +220,9 @@ func (s *Store) Start(ctx context.Context, d Destination, rows []Row) error {
 
 	var changed int64
 	tx := s.begin(transactionTimeout)
-	tx.excludeResend(d.Topic)
-	tx.addCounted(&changed, `UPDATE {outbox} SET first_sent_at = statement_timestamp()`+ofRowsSQL+` AND first_sent_at IS NULL`, rowArguments(d, fresh)...)
+	tx.excludeResend(state.Topic)
+	tx.addCounted(&changed, `UPDATE {outbox} SET first_sent_at = statement_timestamp()`+ofRowsSQL+` AND first_sent_at IS NULL
+		AND (SELECT confirmed_at >= $8 FROM {topics} WHERE topic = $1)`, rowArguments(state.Destination, fresh, state.Now)...)
 	if err := tx.commit(ctx, "set first_sent_at"); err != nil {
 		return err
 	}

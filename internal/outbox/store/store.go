@@ -58,8 +58,7 @@ const settingsSQL = `SELECT
 	set_config('row_security', 'off', true),
 	set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true),
 	set_config('jit', 'off', true),
-	set_config('bytea_output', 'hex', true), set_config('datestyle', 'ISO', true),
-	set_config('quote_all_identifiers', 'off', true)`
+	set_config('bytea_output', 'hex', true), set_config('datestyle', 'ISO', true)`
 
 // transaction collects statements, which commit then runs.
 type transaction struct {
