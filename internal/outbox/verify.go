@@ -128,6 +128,9 @@ func (k *keeper) changeIDs(ctx context.Context, r *reading, topic Topic) (Topic,
 
 // bind stores the first IDs of a topic, unless the relay seems to have the wrong brokers.
 func (k *keeper) bind(ctx context.Context, state store.State, topic Topic) error {
+	k.shared.binding.Lock()
+	defer k.shared.binding.Unlock()
+
 	other, err := k.findOtherCluster(ctx, topic.ClusterID)
 	if err != nil {
 		return err
@@ -138,8 +141,11 @@ func (k *keeper) bind(ctx context.Context, state store.State, topic Topic) error
 			topic.ClusterID, other.Topic, other.IDs.Cluster, k.cfg.Store.Table().Command("resend"), textfile.ShellWord(topic.Name))
 	}
 
-	_, _, err = newResend(k.cfg.Store, state, topic, nil).Run(ctx)
-	return err
+	if _, _, err := newResend(k.cfg.Store, state, topic, nil).Run(ctx); err != nil {
+		return err
+	}
+	k.shared.boundCluster = topic.ClusterID
+	return nil
 }
 
 // findOtherCluster returns a topic of the table whose rows went to another cluster, or nil. For a
@@ -159,6 +165,9 @@ func (k *keeper) findOtherCluster(ctx context.Context, clusterID string) (*store
 
 	if uses, err := usesCluster(k.cfg.Store); uses || other != nil || err != nil {
 		return other, err
+	}
+	if k.shared.boundCluster == clusterID {
+		return nil, nil
 	}
 
 	database := k.cfg.Store.Database()
