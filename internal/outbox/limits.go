@@ -26,7 +26,7 @@ const (
 	// at a larger request, which the relay would take for an outage.
 	rowBytesMax = 99 << 20
 	// chunkRowsMax limits the rows that are started, sent or marked together.
-	chunkRowsMax = 1000
+	chunkRowsMax = 2000
 	// skippedKeysMax limits the busy record keys that a round leaves out.
 	skippedKeysMax = 100
 	// relayBytesMax limits the rows of all rounds. A row counts as at most half of it, so that it
