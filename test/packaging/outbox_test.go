@@ -47,7 +47,8 @@ func createOutbox(t *testing.T, url, table string) {
 	execSQL(t, url, "INSERT INTO "+table+" (topic, idempotency_key, value) VALUES ('invoices', 'invoice-1', 'relayed')")
 }
 
-// scrapeRelay returns the metrics of a relay that has a pending row and a rejected one.
+// scrapeRelay returns the metrics of a relay that has a pending row and a rejected one. It serves all
+// tables, so that they have every label.
 func scrapeRelay(t *testing.T, bootstrap string) string {
 	t.Helper()
 	url := pgtest.Database(t)
@@ -55,7 +56,7 @@ func scrapeRelay(t *testing.T, bootstrap string) string {
 	execSQL(t, url, `INSERT INTO oncemq_outbox (topic, idempotency_key, value, outcome, done_at)
 		VALUES ('invoices', 'invoice-2', '', 'rejected', now())`)
 
-	return scrapeCommand(t, outboxcmd.Command(), "oncemq_outbox_topic_needs_operator", "run", "--db", url, "-b", bootstrap)
+	return scrapeCommand(t, outboxcmd.Command(), "oncemq_outbox_topic_needs_operator", "run", "--all-tables", "--db", url, "-b", bootstrap)
 }
 
 // startSecuredDatabase starts a server that accepts only TLS and passwords. It returns the values

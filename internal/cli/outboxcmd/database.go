@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -30,7 +31,7 @@ func (f *databaseFlags) add(cmd *cobra.Command, defaultTable string) {
 	flags.StringArrayVar(&f.names, "table", nil, tableUsage+"; may be repeated")
 	flags.BoolVar(&f.allTables, "all-tables", defaultTable == "", "use the outbox tables of all schemas in the database")
 	if defaultTable != "" {
-		flags.Lookup("table").DefValue = defaultTable
+		flags.Lookup("table").DefValue = strconv.Quote(defaultTable)
 	}
 
 	_ = cmd.RegisterFlagCompletionFunc("db", cobra.NoFileCompletions)
