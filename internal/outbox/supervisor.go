@@ -21,10 +21,10 @@ import (
 type shared struct {
 	memory *semaphore.Weighted // the bytes of the rows that the workers hold
 
-	// binding lets one topic at a time get its first IDs. Many new tables would otherwise all search
-	// each other for a cluster. boundCluster is the last one that a topic has got.
-	binding      sync.Mutex
-	boundCluster string
+	// search lets one new table at a time look for the cluster of the others. allowedCluster is the
+	// last result, which spares many new tables from all searching each other.
+	search         sync.Mutex
+	allowedCluster string
 
 	mu     sync.Mutex
 	relays map[store.Table]*Relay

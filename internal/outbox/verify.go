@@ -128,9 +128,6 @@ func (k *keeper) changeIDs(ctx context.Context, r *reading, topic Topic) (Topic,
 
 // bind stores the first IDs of a topic, unless the relay seems to have the wrong brokers.
 func (k *keeper) bind(ctx context.Context, state store.State, topic Topic) error {
-	k.shared.binding.Lock()
-	defer k.shared.binding.Unlock()
-
 	other, err := k.findOtherCluster(ctx, topic.ClusterID)
 	if err != nil {
 		return err
@@ -141,11 +138,8 @@ func (k *keeper) bind(ctx context.Context, state store.State, topic Topic) error
 			topic.ClusterID, other.Topic, other.IDs.Cluster, k.cfg.Store.Table().Command("resend"), textfile.ShellWord(topic.Name))
 	}
 
-	if _, _, err := newResend(k.cfg.Store, state, topic, nil).Run(ctx); err != nil {
-		return err
-	}
-	k.shared.boundCluster = topic.ClusterID
-	return nil
+	_, _, err = newResend(k.cfg.Store, state, topic, nil).Run(ctx)
+	return err
 }
 
 // findOtherCluster returns a topic of the table whose rows went to another cluster, or nil. For a
@@ -166,7 +160,10 @@ func (k *keeper) findOtherCluster(ctx context.Context, clusterID string) (*store
 	if uses, err := usesCluster(k.cfg.Store); uses || other != nil || err != nil {
 		return other, err
 	}
-	if k.shared.boundCluster == clusterID {
+
+	k.shared.search.Lock()
+	defer k.shared.search.Unlock()
+	if k.shared.allowedCluster == clusterID {
 		return nil, nil
 	}
 
@@ -175,8 +172,13 @@ func (k *keeper) findOtherCluster(ctx context.Context, clusterID string) (*store
 	for _, table := range tables {
 		// The relay need not be allowed to read the other tables.
 		if uses, _ := usesCluster(database.Store(table.Table)); uses {
-			return nil, nil
+			other = nil
+			break
 		}
+	}
+
+	if other == nil && err == nil {
+		k.shared.allowedCluster = clusterID
 	}
 	return other, err
 }

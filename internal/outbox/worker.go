@@ -156,7 +156,7 @@ func (w *worker) deliver(ctx context.Context, p *permit, rows []store.Row) error
 	if len(chunks) > 0 {
 		start(chunks[0])
 
-		// This takes no time while the database syncs the start.
+		// The check runs while the database syncs the start, so that it delays the rows less.
 		starting.Go(func() error { return w.cfg.Store.CheckOrder(ctx, w.topic) })
 	}
 
