@@ -72,6 +72,7 @@ func TestOutboxRejectsWrongSetup(t *testing.T) {
 	s.expect(exitUsage, "oncemq outbox resend --since yesterday", "--since: invalid time")
 
 	// Without the guard, the invalid port would still keep the command from a default server.
+	s.expect(exitFailure, "PGSSLMODE=verify-full oncemq outbox run", "the database has no TLS", "sslmode=disable")
 	s.expect(exitUsage, "unset PGHOST PGDATABASE; PGPORT=0 oncemq outbox status", "--db is required")
 }
 

@@ -29,7 +29,8 @@ crashes, and across the promotion of a standby. The topic needs "topic create --
 --db takes a connection string, such as postgres://app@db/shop. PostgreSQL's variables and files complete
 it, such as PGPASSWORD, PGPASSFILE, PGSSLMODE and PGSSLROOTCERT. Use those for the password, because other
 users can see a command line. With PGHOST, PGDATABASE or PGSERVICE, --db is optional. With several hosts,
-as in postgres://app@db1,db2/shop, a writable server is preferred.
+as in postgres://app@db1,db2/shop, a writable server is preferred. Beyond loopback, sslmode is verify-full
+unless you set another.
 
 "run" and "resend" need the ACLs Write, Read and DescribeConfigs on the topics.`,
 	}

@@ -1,6 +1,7 @@
 package pgconnect
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,6 +15,10 @@ import (
 // two=three".
 var ErrParameter = errors.New("the database does not know a parameter of the connection string, or rejects its value: " +
 	"check them, and quote or escape a password that has a space or &")
+
+// ErrNoTLS means that the server does not offer TLS, which the sslmode requires.
+var ErrNoTLS = errors.New("the database has no TLS: turn on ssl in the database, " +
+	"or set sslmode=disable (PGSSLMODE) to connect without encryption")
 
 // parameterCodes are the server's errors for a setting that is unknown, has an invalid name or
 // value, or cannot be changed.
@@ -40,15 +45,40 @@ func Explain(err error) error {
 // connectError is a pgconn.ConnectError on one line.
 type connectError struct{ cause *pgconn.ConnectError }
 
-func (e connectError) Unwrap() error { return e.cause }
+func (e connectError) Unwrap() []error {
+	if advice := e.advice(); advice != nil {
+		return []error{e.cause, advice}
+	}
+	return []error{e.cause}
+}
 
 // Error leaves out the repetitions of pgx, which tries each address with TLS and then without.
 func (e connectError) Error() string {
 	attempts := slices.Compact(strings.Split(e.cause.Unwrap().Error(), "\n"))
 	if rejected, ok := errors.AsType[*pgconn.PgError](e.cause); ok {
 		attempts = []string{rejected.Error()}
+	} else if advice := e.advice(); advice != nil {
+		attempts = append(attempts, advice.Error())
 	}
 	return fmt.Sprintf("connect to database %q as user %q: %s", e.cause.Config.Database, e.cause.Config.User, strings.Join(attempts, "; "))
+}
+
+// advice returns the safe and the unsafe way out of a failure of TLS, or nil for another failure.
+func (e connectError) advice() error {
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](e.cause); ok {
+		return errors.New("name the database's CA in sslrootcert (PGSSLROOTCERT), " +
+			"or set sslmode=require (PGSSLMODE) without a root certificate to skip verification")
+	}
+	if _, ok := errors.AsType[x509.HostnameError](e.cause); ok {
+		return errors.New("set host to a name in the certificate, with the address in hostaddr if necessary, " +
+			"or set sslmode=verify-ca (PGSSLMODE) and sslrootcert to verify only the CA")
+	}
+
+	// pgx has no error value for this. With sslmode=prefer, an attempt without TLS has followed.
+	if strings.HasSuffix(e.cause.Unwrap().Error(), "server refused TLS connection") {
+		return ErrNoTLS
+	}
+	return nil
 }
 
 // attemptsError has the explained errors of several servers.

@@ -2,7 +2,7 @@
 //
 // pgx parses the connection string and speaks the protocol. This package adds the parameters of
 // libpq that pgx lacks or rejects them by name, reads all settings again for each connection, and
-// prefers a writable server.
+// prefers a writable server. Unlike libpq, it verifies a server beyond loopback by default.
 //
 // pgx's Connect2 reads its settings again too, but rejects revocation lists and the tuning of
 // keepalives, and server settings such as search_path in a URL.

@@ -14,6 +14,7 @@ import (
 type server struct {
 	host string // a name, an address or the directory of a socket
 	port uint16
+	name string // the host as the user has named it, which host may have replaced with an address
 	// transports are tried in order, and nil means no TLS. They keep the name that the certificate
 	// must have when host becomes an address.
 	transports []*tls.Config
@@ -26,10 +27,17 @@ func (s server) String() string {
 
 func (s server) isSocket() bool { return strings.HasPrefix(s.host, "/") }
 
+// isLocal reports whether connections to s stay on this machine. It trusts no name but localhost,
+// because whoever can answer a lookup could otherwise turn off verification.
+func (s server) isLocal() bool {
+	address, _ := netip.ParseAddr(s.host)
+	return s.isSocket() || address.IsLoopback() || strings.EqualFold(strings.TrimSuffix(s.host, "."), "localhost")
+}
+
 // listServers returns the hosts of config, each replaced by its entry in the list hostaddr.
 func listServers(config *pgconn.Config, hostaddr string) ([]server, error) {
 	// With sslmode=allow or prefer, pgx lists a host twice: with TLS and without.
-	servers := []server{{host: config.Host, port: config.Port, transports: []*tls.Config{config.TLSConfig}}}
+	servers := []server{{host: config.Host, port: config.Port, name: config.Host, transports: []*tls.Config{config.TLSConfig}}}
 	for _, next := range config.Fallbacks {
 		last := &servers[len(servers)-1]
 		isOtherTransport := len(last.transports) == 1 && (last.transports[0] == nil) != (next.TLSConfig == nil)
@@ -37,7 +45,7 @@ func listServers(config *pgconn.Config, hostaddr string) ([]server, error) {
 			last.transports = append(last.transports, next.TLSConfig)
 			continue
 		}
-		servers = append(servers, server{host: next.Host, port: next.Port, transports: []*tls.Config{next.TLSConfig}})
+		servers = append(servers, server{host: next.Host, port: next.Port, name: next.Host, transports: []*tls.Config{next.TLSConfig}})
 	}
 	if hostaddr == "" {
 		return servers, nil
@@ -73,7 +81,7 @@ func resolve(ctx context.Context, lookup pgconn.LookupFunc, servers []server) (r
 			}
 		}
 		for _, host := range hosts {
-			resolved = append(resolved, server{host: host, port: s.port, transports: s.transports})
+			resolved = append(resolved, server{host: host, port: s.port, name: s.name, transports: s.transports})
 		}
 	}
 	return resolved

@@ -67,6 +67,7 @@ func readSettings(url string) (*settings, error) {
 	if err != nil {
 		return nil, err
 	}
+	verifyRemote(servers, given)
 	if err := restrictTLS(servers, given); err != nil {
 		return nil, err
 	}

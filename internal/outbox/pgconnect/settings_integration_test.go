@@ -3,15 +3,19 @@
 package pgconnect
 
 import (
+	"context"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/oncemq/oncemq/internal/testutil/pgtest"
@@ -47,6 +51,7 @@ func TestSettingsWithServer(t *testing.T) {
 
 	t.Run("parameters", s.testParameters)
 	t.Run("hostaddr", s.testHostAddress)
+	t.Run("default", s.testDefaultMode)
 	t.Run("rotation", s.testRotation)
 	t.Run("revocation", s.testRevocation)
 }
@@ -93,6 +98,50 @@ func (s secured) testHostAddress(t *testing.T) {
 	t.Setenv("PGHOST", "")
 	expect(t, open(t, ""), encrypted, "true")
 	expect(t, open(t, "postgres:///postgres?hostaddr=127.0.0.1,127.0.0.1"), encrypted, "true")
+}
+
+// connectRemotely connects to an address beyond loopback, which the dialer replaces with addr. It
+// returns the explained error, or "connected".
+func connectRemotely(t *testing.T, addr, parameters string) string {
+	t.Helper()
+	config := open(t, "hostaddr=192.0.2.1 "+parameters).Config()
+	noError(t, config.BeforeConnect(t.Context(), config.ConnConfig))
+	config.ConnConfig.DialFunc = func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", addr)
+	}
+
+	conn, err := pgx.ConnectConfig(t.Context(), config.ConnConfig)
+	if err != nil {
+		return Explain(err).Error()
+	}
+	noError(t, conn.Close(t.Context()))
+	return "connected"
+}
+
+// Each error names a safe and an unsafe way out, and the cases after it take them.
+func (s secured) testDefaultMode(t *testing.T) {
+	t.Setenv("PGSSLMODE", "")
+	t.Setenv("PGSSLROOTCERT", "")
+	plain := pgtest.New(t, pgtest.Options{})
+	trusted := " sslrootcert=" + s.CAFile()
+
+	for _, c := range []struct{ addr, parameters, want string }{
+		{s.Addr, "host=db.invalid", "CA in sslrootcert (PGSSLROOTCERT), or set sslmode=require"},
+		{s.Addr, "host=db.invalid" + trusted, "connected"},
+		{s.Addr, "host=db.invalid sslmode=require", "connected"},
+		{s.Addr, "host=other.invalid" + trusted, "with the address in hostaddr if necessary, or set sslmode=verify-ca"},
+		{s.Addr, "host=other.invalid sslmode=verify-ca" + trusted, "connected"},
+		{plain.Addr, "host=db.invalid", "turn on ssl in the database, or set sslmode=disable"},
+		{plain.Addr, "host=db.invalid sslmode=disable", "connected"},
+	} {
+		if got := connectRemotely(t, c.addr, c.parameters); !strings.Contains(got, c.want) {
+			t.Errorf("%s: %s, want %q", c.parameters, got, c.want)
+		}
+	}
+
+	for _, addr := range []string{s.Addr, plain.Addr} {
+		expect(t, open(t, urlOf("", addr)), "1", "1")
+	}
 }
 
 // rotate replaces a file of a working pool in the steps that a careless tool would take.

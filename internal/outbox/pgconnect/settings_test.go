@@ -111,7 +111,7 @@ func TestStringOverridesServiceAndServiceOverridesVariable(t *testing.T) {
 }
 
 func TestEachAddressOfANameIsAServer(t *testing.T) {
-	s, err := readSettings("host=both,one,/run,one port=1,2,3,4")
+	s, err := readSettings("host=both,one,/run,one port=1,2,3,4 sslmode=prefer")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -130,5 +130,52 @@ func TestEachAddressOfANameIsAServer(t *testing.T) {
 	const want = "::1 1 both 2, 127.0.0.1 1 both 2, one 2 one 2, /run 3 - 1, one 4 one 2"
 	if got := strings.Join(got, ", "); got != want {
 		t.Errorf("host, port, certified name and transports = %s, want %s", got, want)
+	}
+}
+
+// modeOf returns the sslmode that a server's transports amount to, with the name that is verified.
+func modeOf(s server) string {
+	switch config := s.transports[0]; {
+	case len(s.transports) > 1:
+		return "prefer"
+	case config == nil:
+		return "disable"
+	case config.InsecureSkipVerify:
+		return "require"
+	default:
+		return "verify-full:" + config.ServerName
+	}
+}
+
+func TestServerBeyondLoopbackIsVerifiedByDefault(t *testing.T) {
+	services := " servicefile=" + testcert.WriteFile(t.TempDir(), "services", []byte("[far]\nhost=db\n[plain]\nhost=db\nsslmode=disable\n"))
+	for _, c := range []struct{ url, variable, want string }{
+		{url: "host=localhost,127.0.0.2,::1,/run", want: "prefer prefer prefer disable"},
+		{url: "postgres://db,localhost,192.0.2.1/shop", want: "verify-full:db prefer verify-full:192.0.2.1"},
+		{url: "host=localhost.example.com sslsni=0", want: "verify-full:localhost.example.com"},
+		{url: "host=db,localhost hostaddr=127.0.0.1,192.0.2.1", want: "prefer verify-full:localhost"},
+		{url: "hostaddr=192.0.2.1", want: "verify-full:192.0.2.1"},
+		{url: "host=db sslnegotiation=direct", want: "verify-full:db"},
+		{url: "host=db sslmode=''", variable: "disable", want: "verify-full:db"},
+		{url: "service=far" + services, want: "verify-full:db"},
+
+		{url: "host=db sslmode=prefer", want: "prefer"},
+		{url: "postgres://db?ssl=true", want: "require"},
+		{url: "service=plain" + services, want: "disable"},
+		{url: "host=db", variable: "require", want: "require"},
+	} {
+		t.Setenv("PGSSLMODE", c.variable)
+		s, err := readSettings(c.url)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		var modes []string
+		for _, server := range s.servers {
+			modes = append(modes, modeOf(server))
+		}
+		if got := strings.Join(modes, " "); got != c.want {
+			t.Errorf("%q with PGSSLMODE=%s: modes = %s, want %s", c.url, c.variable, got, c.want)
+		}
 	}
 }

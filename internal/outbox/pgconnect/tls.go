@@ -19,6 +19,22 @@ func tlsVersionFault(value string) string {
 	return "must be TLSv1, TLSv1.1, TLSv1.2 or TLSv1.3"
 }
 
+// verifyRemote gives sslmode=verify-full to the servers beyond loopback, if the user has chosen no
+// mode. pgx has one mode for all hosts, and has then applied libpq's default, which is prefer.
+func verifyRemote(servers []server, given parameters) {
+	if given["sslmode"] != "" {
+		return
+	}
+	for i, s := range servers {
+		// pgx finds the client certificate by this pointer, so the configuration is not copied.
+		if config := s.transports[0]; config != nil && !s.isLocal() {
+			config.InsecureSkipVerify = false
+			config.ServerName = s.name
+			servers[i].transports = s.transports[:1]
+		}
+	}
+}
+
 // restrictTLS applies the range of TLS versions and the revocation lists to the servers that may
 // use TLS.
 func restrictTLS(servers []server, given parameters) error {

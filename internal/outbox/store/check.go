@@ -11,6 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/oncemq/oncemq/internal/outbox/pgconnect"
 )
 
 // serverVersionMin is PostgreSQL 14, the first that looks up a value in a long array by its hash.
@@ -154,7 +156,7 @@ func classify(err error) error {
 	// With sslmode=verify-ca, pgx verifies the certificate itself.
 	_, invalid := errors.AsType[*tls.CertificateVerificationError](err)
 	_, unknownCA := errors.AsType[x509.UnknownAuthorityError](err)
-	if invalid || unknownCA {
+	if invalid || unknownCA || errors.Is(err, pgconnect.ErrNoTLS) {
 		return SetupError{err}
 	}
 	return err
