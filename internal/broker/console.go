@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/httpserver/webui"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -94,6 +95,11 @@ func (b *Broker) Authorize(ctx context.Context, caller *request.Session, action 
 		return request.ErrUnconfirmed
 	}
 	return request.ErrDenied
+}
+
+// Audit implements api.Node.
+func (b *Broker) Audit(caller *request.Session, event audit.Event) {
+	b.core.Server.Audit(caller, event)
 }
 
 // Batching implements api.Node.

@@ -36,7 +36,7 @@ func (o *protectionOptions) addFlags(cmd *cobra.Command) {
 	flags.BoolVar(&o.console.AllowAnonymous, "http-allow-anonymous", false, "open the console and the HTTP API to every client that reaches --http, as User:ANONYMOUS, not only to loopback")
 	flags.StringSliceVar(&o.console.Hosts, "http-hosts", nil, "host names for --http-allow-anonymous and for /metrics on loopback, `NAME[,...]`, besides IP addresses, localhost and the node's own")
 	flags.BoolVar(&o.console.Off, "no-console", false, "serve neither the web console nor the HTTP API on --http")
-	flags.StringVar(&o.auditLog, "audit-log", "", "`FILE` to which logins, denials and administrative changes are appended as JSON lines")
+	flags.StringVar(&o.auditLog, "audit-log", "", "`FILE` to which logins, denials, administrative changes and reads over HTTP are appended as JSON lines")
 	cmdutil.CompleteWord(cmd, "peer-tls", string(broker.PeerTLSRequired), string(broker.PeerTLSOptional), string(broker.PeerTLSOff))
 }
 

@@ -11,6 +11,7 @@
 //  3. A Kafka client serves one caller, and one request or batch at a time.
 //  4. An unknown parameter or field is an error.
 //  5. A produce request gets a status that HTTP clients retry only if that stores no record twice.
+//  6. The audit log gets each read of records before the caller gets the records.
 //
 // To add a route, list it in routes and describe it in openapi.yaml.
 package api
@@ -35,6 +36,7 @@ import (
 	"github.com/oncemq/oncemq/internal/httpserver/turns"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -45,11 +47,14 @@ const requestTimeout = 25 * time.Second
 // MemoryBytesDefault is the default of Config.MemoryBytes.
 const MemoryBytesDefault = 256 << 20
 
-// Node lets the API avoid work that the Kafka server would reject. It gives no access to any data.
+// Node lets the API avoid work that the Kafka server would reject, and record what its
+// callers read. It gives no access to any data.
 type Node interface {
 	// Authorize returns request.ErrDenied or request.ErrUnconfirmed unless the ACLs allow op. action
 	// names the request in the audit log.
 	Authorize(ctx context.Context, caller *request.Session, action string, op acl.Operation, r acl.Resource) error
+	// Audit adds an event of a caller to the audit log, if there is one. It does not block.
+	Audit(caller *request.Session, event audit.Event)
 	Batching(topic string) produce.Batching
 }
 

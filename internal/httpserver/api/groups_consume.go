@@ -106,6 +106,7 @@ func consumeRecords(c *call) (any, error) {
 			commit.Offsets = append(commit.Offsets, move)
 		}
 	}
+	c.auditRead(newReading(q.Topic, "as group "+group).addWhole(page.Records))
 	return nil, writeConsumed(c.w, page, commit)
 }
 

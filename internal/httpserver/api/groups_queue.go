@@ -81,10 +81,20 @@ func listDeadLetters(c *call) (any, error) {
 
 	q := c.queue(group)
 	page, err := q.List(c.ctx, before, int(limit))
+	if err != nil {
+		return nil, queueError(err)
+	}
+
+	letters := newReading(page.Topic, "dead letters of group "+group)
+	for _, letter := range page.Letters {
+		at, _ := queue.ParsePosition(letter.Position) // package queue has formatted it
+		letters.add(at.Partition, at.Offset)
+	}
+	c.auditRead(letters)
 	return struct {
 		queue.Page
 		Warnings []string `json:"warnings,omitempty"`
-	}{page, q.Warnings}, queueError(err)
+	}{page, q.Warnings}, nil
 }
 
 func retryDeadLetters(c *call) (any, error) {

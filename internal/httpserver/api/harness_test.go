@@ -26,6 +26,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/waittest"
@@ -51,6 +52,8 @@ type cluster struct {
 	batching atomic.Pointer[produce.Batching]
 	// ahead is how far the API's clock is ahead of the real one, in nanoseconds.
 	ahead atomic.Int64
+	// audited, if set before the first request, gets the audit events of the API.
+	audited func(audit.Event)
 }
 
 var (
@@ -151,6 +154,12 @@ func (c *cluster) serve(dial dialFunc) {
 
 func (c *cluster) Authorize(ctx context.Context, s *request.Session, action string, op acl.Operation, r acl.Resource) error {
 	return c.nodes[0].Authorize(ctx, s, action, op, r)
+}
+
+func (c *cluster) Audit(_ *request.Session, event audit.Event) {
+	if c.audited != nil {
+		c.audited(event)
+	}
 }
 
 func (c *cluster) Batching(topic string) produce.Batching {

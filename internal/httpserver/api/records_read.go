@@ -39,6 +39,7 @@ func readRecords(c *call) (any, error) {
 	if err != nil {
 		return nil, recordError(nameReadRight(q.Topic, err))
 	}
+	c.auditRead(newReading(q.Topic, "").addPreviews(page.Records))
 	return struct {
 		Records  []*render.Preview `json:"records"`
 		Cursor   string            `json:"cursor"`

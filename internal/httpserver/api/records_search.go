@@ -56,6 +56,7 @@ func searchRecords(c *call) (any, error) {
 	if err != nil {
 		return nil, searchError(err)
 	}
+	c.auditSearch(newReading(q.Topic, c.conditions()).addPreviews(page.Records))
 
 	var cursor *string
 	if page.Cursor != "" {
@@ -85,7 +86,14 @@ func downloadMatches(c *call) (any, error) {
 	defer cancel()
 	defer context.AfterFunc(c.api.drainer.waiting, cancel)()
 	w, begun := flushingWriter{downloadWriter{c, ctx}}, false
-	found, err := c.api.searches.CopyMatches(ctx, c.scanCaller(), q, func() io.Writer {
+	announce := func(matches []*render.Whole) {
+		if r := newReading(q.Topic, c.conditions()).addWhole(matches); begun {
+			c.auditRead(r)
+		} else {
+			c.auditSearch(r)
+		}
+	}
+	found, err := c.api.searches.CopyMatches(ctx, c.scanCaller(), q, announce, func() io.Writer {
 		begun = true
 		c.w.Header().Set("Content-Type", "application/x-ndjson")
 		c.w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="%s-matches.jsonl"`, q.Topic))

@@ -41,8 +41,10 @@ func downloadValue(c *call) (any, error) {
 	defer cancel()
 	defer context.AfterFunc(c.api.drainer.waiting, cancel)()
 	var begun bool
+	value := newReading(topic, "").add(int32(partition), int64(offset))
 	begin := func(contentType, extension string, size int) {
 		begun = true
+		c.auditRead(value)
 		c.w.Header().Set("Content-Type", contentType)
 		c.w.Header().Set("Content-Length", strconv.Itoa(size))
 		c.w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="%s-%d-%d.%s"`, topic, partition, offset, extension))
@@ -67,6 +69,7 @@ func downloadValue(c *call) (any, error) {
 	case begun: // after an error the body is shorter than announced, which closes the connection
 		return nil, nil
 	case errors.Is(err, download.ErrNullValue):
+		c.auditRead(value)
 		c.w.WriteHeader(http.StatusNoContent)
 		return nil, nil
 	}

@@ -39,6 +39,8 @@ type routeCase struct {
 	lists bool
 	// omits means that further rights would add sizes and settings.
 	omits bool
+	// reads is the end of the route's audit event, if it reveals records.
+	reads string
 }
 
 // namesRight reports whether a denial must name the right and the resource.
@@ -73,17 +75,25 @@ func routeCases(group string) []routeCase {
 		{route: "GET /v1/topics/{topic}", needs: onTopic(acl.Describe), shows: `"end_offset":1`, omits: true},
 		{route: "GET /v1/topics/{topic}/configs", needs: onTopic(acl.DescribeConfigs), shows: hiddenConfig},
 		{route: "GET /v1/topics/{topic}/producers", needs: onTopic(acl.Read), shows: `"producer_id"`},
-		{route: "GET /v1/topics/{topic}/idempotency-keys", query: "?key=k", needs: onTopic(acl.Read), shows: `"offset":0`},
-		{route: "GET /v1/topics/{topic}/conflicts", needs: onTopic(acl.Read), shows: `"conflicts":[`},
-		{route: "GET /v1/topics/{topic}/conflicts/{position}", needs: onTopic(acl.Read), shows: hiddenValue},
-		{route: "GET /v1/topics/{topic}/records", needs: onTopic(acl.Read), shows: hiddenValue},
-		{route: "GET /v1/topics/{topic}/search", query: "?text=hidden", needs: onTopic(acl.Read), shows: hiddenValue},
-		{route: "GET /v1/topics/{topic}/search/download", query: "?text=hidden", needs: onTopic(acl.Read), shows: hiddenValue},
-		{route: "GET /v1/topics/{topic}/partitions/{partition}/records/{offset}/value", needs: onTopic(acl.Read), shows: hiddenValue},
+		{route: "GET /v1/topics/{topic}/idempotency-keys", reads: `"detail":"by idempotency key","records":1,"offsets":"0:0"`,
+			query: "?key=k", needs: onTopic(acl.Read), shows: `"offset":0`},
+		{route: "GET /v1/topics/{topic}/conflicts", reads: `"detail":"conflicts 0","records":1`,
+			needs: onTopic(acl.Read), shows: `"conflicts":[`},
+		{route: "GET /v1/topics/{topic}/conflicts/{position}", reads: `"detail":"conflicts 0","records":1`,
+			needs: onTopic(acl.Read), shows: hiddenValue},
+		{route: "GET /v1/topics/{topic}/records", reads: `"records":1,"offsets":"0:0"`,
+			needs: onTopic(acl.Read), shows: hiddenValue},
+		{route: "GET /v1/topics/{topic}/search", reads: `"detail":"by text","records":1,"offsets":"0:0"`,
+			query: "?text=hidden", needs: onTopic(acl.Read), shows: hiddenValue},
+		{route: "GET /v1/topics/{topic}/search/download", reads: `"detail":"by text","records":1,"offsets":"0:0"`,
+			query: "?text=hidden", needs: onTopic(acl.Read), shows: hiddenValue},
+		{route: "GET /v1/topics/{topic}/partitions/{partition}/records/{offset}/value", reads: `"records":1,"offsets":"0:0"`,
+			needs: onTopic(acl.Read), shows: hiddenValue},
 		{route: "GET /v1/groups/{group}/records", query: "?topic={topic}", needs: slices.Concat(onGroup(acl.Read), onTopic(acl.Read)), shows: `"committed_offset":1`},
 		{route: "POST /v1/topics/{topic}/records", body: `{"value":"new"}`, needs: onTopic(acl.Write), shows: `"offset":1`},
 		{route: "POST /v1/topics/{topic}/records/batch", body: `{"records":[{"value":"new"}]}`, needs: onTopic(acl.Write), shows: `"stored":1`},
-		{route: "POST /v1/topics/{topic}/conflicts/{position}/resend", body: `{"idempotency_key":"new"}`,
+		{route: "POST /v1/topics/{topic}/conflicts/{position}/resend", reads: `"detail":"conflicts 0","records":1`,
+			body:  `{"idempotency_key":"new"}`,
 			needs: slices.Concat(onTopic(acl.Read), onTopic(acl.Write)), shows: `"duplicate":false`},
 		{route: "POST /v1/groups/{group}/offsets", body: `{"topic":"{topic}","topic_id":"{topic_id}","offsets":[{"partition":0,"committed_offset":1,"offset":2}]}`,
 			needs: slices.Concat(onGroup(acl.Read), onTopic(acl.Read)), shows: `"duplicate":false`},
@@ -218,6 +228,19 @@ func (r *rightsTest) wantEachRightNeeded(t *testing.T, c routeCase) {
 	}
 }
 
+// appOverHTTP is how the audit log names the caller.
+const appOverHTTP = `"principal":"User:app","address":"` + browserAddress + `","listener":"http"`
+
+// wantRead checks that the audit log has the records that a response reveals.
+func (r *rightsTest) wantRead(t *testing.T, c routeCase, topic string, got response) {
+	t.Helper()
+	if c.reads != "" {
+		r.awaitAudit(t, []int{1}, fmt.Sprintf(`"event":"read",%s,"action":%q,"resource":"Topic:%s",%s,"result":"ok"}`, appOverHTTP, c.route, topic, c.reads))
+	} else if strings.Contains(string(got.body), hiddenValue) {
+		t.Errorf("%s returns a record, so it needs an audit event", c.route)
+	}
+}
+
 func (r *rightsTest) check(t *testing.T, c routeCase) {
 	before := r.state(t)
 	r.send(t, c, hiddenTopic, r.group).wantError(t, http.StatusUnauthorized, "UNAUTHENTICATED")
@@ -233,6 +256,7 @@ func (r *rightsTest) check(t *testing.T, c routeCase) {
 
 	r.grant(t, browserAddress, c.needs...)
 	got := r.send(t, c, hiddenTopic, r.group, asApp("hunter2")...)
+	r.wantRead(t, c, hiddenTopic, got)
 	has := func(text string) bool { return strings.Contains(string(got.body), text) }
 	if got.status >= 300 || !has(c.shows) || c.omits && (has(hiddenConfig) || !has(`"bytes":null`)) {
 		t.Errorf("with the needed rights: %d %.2000s, want %+v", got.status, got.body, c)
@@ -267,9 +291,11 @@ func (r *rightsTest) checkQueueRoute(t *testing.T, prepare func() string, caseOf
 		c := caseOf(group)
 		if missing == len(c.needs) {
 			r.grant(t, browserAddress, c.needs...)
-			if got := r.send(t, c, hiddenTopic, group, asApp("hunter2")...); got.status >= 300 || !strings.Contains(string(got.body), c.shows) {
+			got := r.send(t, c, hiddenTopic, group, asApp("hunter2")...)
+			if got.status >= 300 || !strings.Contains(string(got.body), c.shows) {
 				t.Errorf("%s with the needed rights: %d %s, want %s", c.route, got.status, got.body, c.shows)
 			}
+			r.wantRead(t, c, "dlq."+group, got)
 			return
 		}
 
@@ -301,7 +327,8 @@ func (r *rightsTest) checkQueueRoutes(t *testing.T) []string {
 	r.checkQueueRoute(t, newGroup, create)
 
 	toList := []right{{acl.Describe, acl.Group(group)}, {acl.DescribeConfigs, acl.Group(group)}, {acl.Read, acl.Topic("dlq." + group)}}
-	list := routeCase{route: "GET /v1/groups/{group}/dead-letters", needs: toList, shows: `"status":"uncertain"`}
+	list := routeCase{route: "GET /v1/groups/{group}/dead-letters", needs: toList, shows: `"status":"uncertain"`,
+		reads: `"detail":"dead letters of group ` + group + `","records":1,"offsets":"0:0"`}
 	retries := acl.Topic("retry." + group)
 	retry := routeCase{route: "POST /v1/groups/{group}/retry", body: `{"all":true,"topics":["{topic}"]}`, shows: `"retried":1`,
 		needs: append(slices.Clone(toList), right{acl.DescribeConfigs, retries}, right{acl.Write, retries}, right{acl.Read, retries})}
@@ -331,8 +358,7 @@ func TestEveryRouteObeysACLs(t *testing.T) {
 	if len(untested) > 0 {
 		t.Errorf("routeCases lacks %q", slices.Sorted(maps.Keys(untested)))
 	}
-	const caller = `"principal":"User:app","address":"` + browserAddress + `","listener":"http"`
-	r.awaitAudit(t, []int{1}, `"event":"login"`, caller)
-	r.awaitAudit(t, []int{2, 3}, `"event":"denial"`, caller, `"action":"Fetch"`)
-	r.awaitAudit(t, []int{1, 2, 3}, `"event":"change"`, caller, `"action":"DeleteTopics"`, `"result":"ok"`)
+	r.awaitAudit(t, []int{1}, `"event":"login"`, appOverHTTP)
+	r.awaitAudit(t, []int{2, 3}, `"event":"denial"`, appOverHTTP, `"action":"Fetch"`)
+	r.awaitAudit(t, []int{1, 2, 3}, `"event":"change"`, appOverHTTP, `"action":"DeleteTopics"`, `"result":"ok"`)
 }

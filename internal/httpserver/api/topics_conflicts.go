@@ -51,8 +51,28 @@ func listConflicts(c *call) (any, error) {
 	page, err := c.admin().ConflictsOrYield(c.ctx, adminapi.ConflictsArguments{
 		Topic: c.r.PathValue("topic"), Key: key, From: from, Since: since, Limit: int(limit), MaxBytes: conflictPageBytes,
 	}, c.api.clients.turns.Contended)
+	if err != nil {
+		return nil, err
+	}
+
+	if r := c.readingOfConflicts(page.Conflicts...); len(key) > 0 {
+		r.detail += " by idempotency key"
+		c.auditSearch(r)
+	} else {
+		c.auditRead(r)
+	}
 	page.Incomplete = "" // the key lookup reports that
-	return page, err
+	return page, nil
+}
+
+// readingOfConflicts has the positions of conflicts, in order, in its detail. They are not offsets
+// of the topic.
+func (c *call) readingOfConflicts(conflicts ...adminapi.Conflict) *reading {
+	r := newReading(c.r.PathValue("topic"), "conflicts")
+	if r.records = len(conflicts); r.records > 0 {
+		r.detail += " " + offsetSpan{first: conflicts[0].Position, last: conflicts[r.records-1].Position}.String()
+	}
+	return r
 }
 
 // wholeConflict is a conflict with the fields that a list leaves out.
@@ -76,6 +96,7 @@ func getConflict(c *call) (any, error) {
 	if err != nil {
 		return nil, conflictError(err)
 	}
+	c.auditRead(c.readingOfConflicts(conflict))
 
 	whole := wholeConflict{Conflict: conflict}
 	if conflict.Truncated { // it may lack a part of its value, or the header that names its schema
@@ -125,6 +146,9 @@ func resendConflict(c *call) (any, error) {
 	}
 	sender := resend.Sender{Client: c.admin(), Fetch: c.fetchSpan, Yield: c.api.clients.turns.Contended, Now: c.api.cfg.Now}
 	result, err := sender.Send(c.ctx, request)
+	if err == nil { // the default idempotency key has that of the conflict in it
+		c.auditRead(c.readingOfConflicts(adminapi.Conflict{Position: position}))
+	}
 	return result, conflictError(err)
 }
 

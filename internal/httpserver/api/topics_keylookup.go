@@ -23,6 +23,12 @@ func lookUpKey(c *call) (any, error) {
 	if err != nil {
 		return nil, lookupError(err)
 	}
+
+	holders := newReading(topic, "by idempotency key")
+	for _, h := range found.Holders {
+		holders.add(h.Partition, h.Offset)
+	}
+	c.auditSearch(holders)
 	return struct {
 		Holders []keylookup.Holder `json:"holders"`
 		adminclient.KeyConflicts

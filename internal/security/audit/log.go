@@ -1,5 +1,5 @@
-// Package audit records logins, denials and administrative changes. A Log writes them to a file,
-// and a Recent keeps the latest failures in memory.
+// Package audit records logins, denials, administrative changes and reads over HTTP. A Log writes
+// them to a file, and a Recent keeps the latest failures in memory.
 //
 // Invariants:
 //
@@ -34,6 +34,7 @@ const (
 	Login  Kind = "login"  // an attempt to authenticate
 	Denial Kind = "denial" // an operation that the ACLs do not allow
 	Change Kind = "change" // a request that changes topics, configs, groups, nodes or security, or a backup
+	Read   Kind = "read"   // records that the HTTP API has returned, searched or looked up
 )
 
 // Event is one line of the audit log. It must contain no secret.
@@ -48,8 +49,12 @@ type Event struct {
 	Operation string `json:"operation,omitempty"`
 	// Resource is TYPE:NAME, such as Topic:payments.
 	Resource string `json:"resource,omitempty"`
-	// Detail says what a change does, if Action and Resource do not.
+	// Detail says what a change or a read does, if Action and Resource do not.
 	Detail string `json:"detail,omitempty"`
+	// Records counts the records of a read. Offsets has the lowest and the highest of them in each
+	// partition, as in "0:17-20,3:5".
+	Records int    `json:"records,omitempty"`
+	Offsets string `json:"offsets,omitempty"`
 	// Result is OK, or else says why the action failed.
 	Result string `json:"result"`
 }
@@ -62,6 +67,9 @@ const (
 	// use changeBytes more, so that a flood of failures or denials does not hide them.
 	queueBytesMax = 4 << 20
 	changeBytes   = 1 << 20
+	// readBytesMax limits the lines of reads, which do not count toward queueBytesMax. So reads and
+	// other events never displace each other.
+	readBytesMax = 4 << 20
 	// textBytesMax limits each text of an event.
 	textBytesMax = 2 << 10
 	// retryInterval is the pause after a failed write.
@@ -93,9 +101,10 @@ type Log struct {
 	recorded, dropped atomic.Int64
 	problems          loglimit.Limiter
 
-	mu    sync.Mutex
-	queue []byte // whole lines
-	gap   int64  // events dropped since the last line in queue
+	mu        sync.Mutex
+	queue     []byte // whole lines
+	readBytes int    // of the lines in queue that are reads
+	gap       int64  // events dropped since the last line in queue
 }
 
 // Open opens or creates the file at path, and appends to it until Close. If the file is renamed,
@@ -120,27 +129,40 @@ func newLog(out sink, logger *slog.Logger, now func() time.Time) *Log {
 
 // Record queues an event with the current time, or drops it. It does not block.
 func (l *Log) Record(e Event) {
-	for _, text := range []*string{(*string)(&e.Principal), &e.Action, &e.Operation, &e.Resource, &e.Detail, &e.Result} {
+	for _, text := range []*string{(*string)(&e.Principal), &e.Action, &e.Operation, &e.Resource, &e.Detail, &e.Offsets, &e.Result} {
 		*text = loglimit.Shorten(*text, textBytesMax)
 	}
-	line, limit := encode(struct {
+	line := encode(struct {
 		Time string `json:"time"`
 		Event
-	}{l.timestamp(), e}), queueBytesMax
-	if e.Kind == Change && e.Result == OK {
-		limit += changeBytes
-	}
+	}{l.timestamp(), e})
 	l.recorded.Add(1)
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.queue)+len(line) > limit {
+	if len(line) > l.room(&e) {
 		l.gap++
 		l.dropped.Add(1)
 		return
 	}
 	l.markGap()
 	l.queue = append(l.queue, line...)
+	if e.Kind == Read {
+		l.readBytes += len(line)
+	}
 	workqueue.Signal(l.wake)
+}
+
+// room returns the bytes that the queue has left for an event. l.mu must be held.
+func (l *Log) room(e *Event) int {
+	switch others := len(l.queue) - l.readBytes; {
+	case e.Kind == Read:
+		return readBytesMax - l.readBytes
+	case e.Kind == Change && e.Result == OK:
+		return queueBytesMax + changeBytes - others
+	default:
+		return queueBytesMax - others
+	}
 }
 
 // Counts returns how many events were passed to Record, and how many of them were dropped.
@@ -178,6 +200,7 @@ func (l *Log) take() (lines []byte) {
 	defer l.mu.Unlock()
 	l.markGap()
 	lines, l.queue = l.queue, nil
+	l.readBytes = 0
 	return lines
 }
 

@@ -67,7 +67,7 @@ func withFile(t *testing.T, content string, test func(t *testing.T, l *Log, path
 
 func TestEventIsAppendedOnItsOwnLine(t *testing.T) {
 	withFile(t, `{"torn`, func(t *testing.T, l *Log, path string) {
-		l.Record(Event{Denial, "User:app", netip.MustParseAddr("127.0.0.1"), "public", "Produce", "WRITE", "Topic:pay", "", "denied"})
+		l.Record(Event{Denial, "User:app", netip.MustParseAddr("127.0.0.1"), "public", "Produce", "WRITE", "Topic:pay", "", 0, "", "denied"})
 		l.Close()
 		want := `{"torn` + "\n" + `{"time":"2000-01-01T00:00:00.000Z","event":"denial","principal":"User:app","address":"127.0.0.1",` +
 			`"listener":"public","action":"Produce","operation":"WRITE","resource":"Topic:pay","result":"denied"}` + "\n"
@@ -171,6 +171,38 @@ func TestStalledDiskDropsAndCounts(t *testing.T) {
 			t.Errorf("%d events, %d dropped, %d lines that end with %+v, %+v", recorded, dropped, len(lines), gap, last)
 		}
 	})
+}
+
+func TestReadsAndOtherEventsDoNotDisplaceEachOther(t *testing.T) {
+	for flood, other := range map[Kind]Kind{Read: Login, Denial: Read} {
+		synctest.Test(t, func(t *testing.T) {
+			d := &disk{stalled: make(chan struct{}), space: math.MaxInt}
+			l := newLog(d, discard, time.Now)
+			record := func(kind Kind) (kept bool) {
+				_, before := l.Counts()
+				l.Record(Event{Kind: kind, Resource: strings.Repeat("x", textBytesMax), Result: OK})
+				_, after := l.Counts()
+				return after == before
+			}
+			record(flood)
+			synctest.Wait()
+
+			for n := 0; record(flood); n++ {
+				if n > (queueBytesMax+readBytesMax)/textBytesMax {
+					t.Fatalf("%s events have no limit", flood)
+				}
+			}
+			if !record(other) {
+				t.Errorf("a flood of %s events has displaced a %s", flood, other)
+			}
+			close(d.stalled)
+			synctest.Wait()
+			if !record(flood) {
+				t.Errorf("a %s is dropped although the queue is empty again", flood)
+			}
+			l.Close()
+		})
+	}
 }
 
 func TestFullDiskLeavesNoHalfLine(t *testing.T) {

@@ -20,15 +20,16 @@ const (
 )
 
 // CopyMatches runs a whole search, and writes each match as a recordjson.Line to the writer that
-// open returns. open is called once, after the first step has succeeded. The errors are those of
-// Search and of the writer, and mean that matches are missing.
+// open returns. open is called once, after the first step has succeeded. announce gets the matches
+// of each step before that, and before they are written, and must not keep them. The errors are
+// those of Search and of the writer, and mean that matches are missing.
 //
 // A write may block for as long as its client likes. It holds no batch and no turn, except that the
 // records that exceed a download's allowance of memory take turns with each other.
 func (r *Runner) CopyMatches(
-	ctx context.Context, caller *scan.Caller, q Query, open func() io.Writer,
+	ctx context.Context, caller *scan.Caller, q Query, announce func([]*render.Whole), open func() io.Writer,
 ) (Findings, error) {
-	d := matchDownload{searcher: searcher{Query: q, runner: r, caller: caller}, open: open}
+	d := matchDownload{searcher: searcher{Query: q, runner: r, caller: caller}, announce: announce, open: open}
 	for d.at == nil || !d.at.finished() {
 		d.awaitQuota(ctx, d.throttledUntil.Sub(d.now()))
 		if err := d.copyStep(ctx); err != nil {
@@ -41,8 +42,9 @@ func (r *Runner) CopyMatches(
 // matchDownload is one call of CopyMatches.
 type matchDownload struct {
 	searcher
-	open func() io.Writer
-	out  *bufio.Writer // nil during the first step
+	announce func([]*render.Whole)
+	open     func() io.Writer
+	out      *bufio.Writer // nil during the first step
 	// matches are kept as records, because a line can be many times as large.
 	matches []*render.Whole
 	// room is what further matches may take. large is the size of a record that alone exceeded it,
@@ -74,6 +76,7 @@ func (d *matchDownload) copyStep(ctx context.Context) error {
 	if err := d.advance(ctx, patience, d.collect); err != nil {
 		return err
 	}
+	d.announce(d.matches)
 
 	// The matches are written only after the step, so that a slow client holds no batch.
 	if d.out == nil {
