@@ -156,6 +156,12 @@ func (b *Broker) open(ctx context.Context) error {
 		return err
 	}
 
+	if cfg.OnCluster != nil {
+		if err := cfg.OnCluster(b.core.Node.ClusterID()); err != nil {
+			return errors.Join(err, b.core.Close())
+		}
+	}
+
 	b.core.Server.DropProduceResponse = cfg.DropProduceResponse
 	b.connectCore()
 	return nil

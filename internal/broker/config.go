@@ -30,6 +30,8 @@ type Config struct {
 	FS vfs.FS
 	// ClusterID, if set, is the cluster that Dir must already belong to.
 	ClusterID string
+	// OnCluster, if set, gets the cluster's ID before any client is served. Its error fails Start.
+	OnCluster func(id string) error
 	// Rack is the node's broker.rack. It may be empty.
 	Rack string
 

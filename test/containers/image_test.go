@@ -13,7 +13,7 @@ import (
 
 // The advertised port exists only on the host.
 func TestCommandsWorkOnBothSidesOfARemappedPort(t *testing.T) {
-	c := start(t, "-p", "127.0.0.1:25092:9092", "-e", "ONCEMQ_ADVERTISE=localhost:25092", image)
+	c := start(t, "-p", "127.0.0.1:25092:9092", "-e", "ONCEMQ_ADVERTISE=localhost:25092", "-e", "ONCEMQ_ALLOW_ANONYMOUS=true", image)
 	c.awaitReady(t)
 	for _, command := range []string{
 		"topic create payments", "produce payments", "consume payments -e", "topic describe payments", "group list",
@@ -67,7 +67,7 @@ chown -R 65532 .`)
 }
 
 func TestUnreadFetchDoesNotGetTheBrokerKilled(t *testing.T) {
-	c := start(t, image)
+	c := start(t, "-e", "ONCEMQ_ALLOW_ANONYMOUS=true", image)
 	c.awaitReady(t)
 	for _, command := range []string{"topic create payments -p 1", "produce payments"} {
 		if _, err := c.exec(strings.Repeat(strings.Repeat("x", 100_000)+"\n", 200), strings.Fields(command)...); err != nil {
@@ -104,7 +104,7 @@ func TestRecreatedNodeRejoinsDespiteOutdatedName(t *testing.T) {
 	t.Cleanup(func() { docker(t, "network", "rm", "pods") })
 	node := func(id, ip int) container {
 		return start(t, strings.Fields(fmt.Sprintf(`--network pods --ip 172.31.0.%d -v pod%d:/data
-			--add-host n1:172.31.0.11 --add-host n2:172.31.0.12 --add-host n3:172.31.0.13 %s serve
+			--add-host n1:172.31.0.11 --add-host n2:172.31.0.12 --add-host n3:172.31.0.13 %s serve --allow-anonymous
 			--advertise localhost:2509%[2]d --peer-listen :9192 --peer-advertise n%[2]d:9192
 			--founders n1:9192,n2:9192,n3:9192`, ip, id, image))...)
 	}

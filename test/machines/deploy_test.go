@@ -60,11 +60,10 @@ func createCluster(t *testing.T, o *operator, machines []*machine) {
 	wantContains(t, "the output of the manual's checks", out, "c.example.com:9092", "enforce", "\nok\n", " 401")
 }
 
-// pinClusterID adds the ID to the configuration, where it takes effect at the next start.
-func pinClusterID(t *testing.T, m *machine, id string) {
+// checkRememberedID checks that the node has written the cluster's ID outside its data directory.
+func checkRememberedID(t *testing.T, m *machine, id string) {
 	t.Helper()
-	key, _, _ := strings.Cut(manual(t, "deploy.md", "cluster-id ="), `"`)
-	m.write("/etc/oncemq.toml", fmt.Sprintf("%s%q\n%s\n", key, id, m.run("cat /etc/oncemq.toml")))
+	wantContains(t, "the ID file of "+m.name, m.run("sudo cat /var/lib/oncemq-id/cluster-id"), id)
 }
 
 // moveData follows the steps that move the data of a node to another disk, which is at /srv.

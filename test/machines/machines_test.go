@@ -27,7 +27,7 @@ func TestPowerCuts(t *testing.T) {
 	step("creating the cluster")
 	createCluster(t, o, machines)
 	id := o.awaitHealth()
-	onEach(t, machines, func(t *testing.T, m *machine) { pinClusterID(t, m, id) })
+	onEach(t, machines, func(t *testing.T, m *machine) { checkRememberedID(t, m, id) })
 	moveData(t, c)
 	o.awaitHealth()
 

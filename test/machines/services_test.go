@@ -77,7 +77,7 @@ func startCopier(t *testing.T, o *operator, m *machine) *service {
 	t.Helper()
 	const source = "source.example.com:9092"
 	const onSource = " --command-config source.properties"
-	o.start("source", "oncemq serve --data source --listen "+source)
+	o.start("source", "oncemq serve --data source --allow-anonymous --listen "+source)
 	o.run("echo bootstrap.servers=" + source + " >source.properties")
 	await(t, "the copier's source", func() error {
 		_, err := o.try("oncemq topic list" + onSource)

@@ -89,6 +89,9 @@ func testCompose(t *testing.T, network *localNetwork) {
 	if _, err := os.Stat(filepath.Join(volumes[names[2]], "identity")); err != nil {
 		t.Errorf("the data is not on the volume: %v", err)
 	}
+	if got, want := ostest.ReadText(t, filepath.Join(volumes["cluster-id"], names[2])), nodes[0].status().ClusterID+"\n"; got != want {
+		t.Errorf("the remembered cluster ID is %q, want %q", got, want)
+	}
 	if out, err := nodes[2].tryExec(nil, file.Services[names[2]].Healthcheck.Test[2:]...); err == nil {
 		t.Errorf("health check of a stopped node passed: %s", out)
 	}

@@ -198,6 +198,7 @@ func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJS
 			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings.",
 			"     No record expires until retention.ms has passed since this start; retention.bytes applies at once.",
 			"     Leave out --founders, --join and --node-id, and change any --cluster-id to the new ID.",
+			"     Under systemd or with --cluster-id-file, set --cluster-id on every node, since the file has the old ID.",
 			"  3. Give this node --peer-listen, start the others with --join, and run `oncemq cluster status --wait`. Partitions grow",
 			"     back to their replication factor, and reject acks=all while they have fewer replicas than min.insync.replicas.",
 			"     To stay on one node, run `oncemq topic alter TOPIC --replication-factor 1` for each under-replicated topic.",

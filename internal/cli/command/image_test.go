@@ -31,7 +31,7 @@ func TestImageAddressesAreOnlyDefaults(t *testing.T) {
 		{name: "advertised beside a secured listener", variables: "ONCEMQ_ADVERTISE=a:9092", file: secured, wantErr: "applies only to --listen"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			setImageEnvironment(t, c.variables)
+			setImageEnvironment(t, "ONCEMQ_ALLOW_ANONYMOUS=true "+c.variables)
 			createFile(t, "config"+c.extension, c.file)
 			out, _, err := checkConfig(t, "--config", "config"+c.extension)
 			var got []string
@@ -42,5 +42,13 @@ func TestImageAddressesAreOnlyDefaults(t *testing.T) {
 				t.Errorf("data, http and listeners = %q, %v; want %q", got, err, c.want+c.wantErr)
 			}
 		})
+	}
+}
+
+func TestImageIsClosedByDefault(t *testing.T) {
+	setImageEnvironment(t, "")
+	_, _, err := checkConfig(t)
+	if err == nil || !strings.Contains(err.Error(), "anyone who reaches 0.0.0.0:9092") || !strings.Contains(err.Error(), "ONCEMQ_ALLOW_ANONYMOUS=true") {
+		t.Errorf("error = %v, want one that names the port and the variable", err)
 	}
 }

@@ -51,7 +51,7 @@ func TestServeChecksListeners(t *testing.T) {
 		"--listen :1 --advertise h:1 --listener a.listen=:2 --listener a.advertise=h:1": "listener default advertises h:1 too",
 	} {
 		root := rootCommand(nil)
-		root.SetArgs(append([]string{"serve", "--check-config"}, strings.Fields(arguments)...))
+		root.SetArgs(append([]string{"serve", "--check-config", "--allow-anonymous"}, strings.Fields(arguments)...))
 		root.SetOut(new(bytes.Buffer))
 		err := root.ExecuteContext(t.Context())
 		if (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || exitCode(err) != exitUsage) {

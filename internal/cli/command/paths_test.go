@@ -98,7 +98,7 @@ func TestCheckConfigLogsWarnings(t *testing.T) {
 	file := t.TempDir() + "/server.properties"
 	createFile(t, file, "num.io.threads=8\nlisteners=PLAINTEXT://a:1,B://b:2\nlistener.security.protocol.map=B:PLAINTEXT\n")
 	t.Setenv("KAFKA_LOG_RETENTION_HOURS", "-1")
-	out, log, err := checkConfig(t, "--config", file, "--advertise", "a:1")
+	out, log, err := checkConfig(t, "--config", file, "--advertise", "a:1", "--allow-anonymous")
 	if err != nil || !strings.Contains(log, "equivalent=ONCEMQ_BROKER_LOG_RETENTION_HOURS") || !strings.Contains(log, "settings=num.io.threads") {
 		t.Errorf("error %v, log:\n%swant both warnings", err, log)
 	}

@@ -38,10 +38,10 @@ func TestSystemdIsNotifiedOfReadyAndStopping(t *testing.T) {
 func TestUnitChoosesDataDirectory(t *testing.T) {
 	unit, packaged := readPackagingFile(t, "oncemq.service"), readPackagingFile(t, "oncemq.toml")
 	start := regexp.MustCompile(`(?m)^ExecStart=\S+ serve (.*)$`).FindStringSubmatch(unit)
-	if start == nil || !strings.Contains(unit, "\nStateDirectory=oncemq\n") {
-		t.Fatalf("the unit must run serve with the state directory oncemq:\n%s", unit)
+	if start == nil || !strings.Contains(unit, "\nStateDirectory=oncemq oncemq-id\n") || !strings.Contains(start[1], "--cluster-id-file /var/lib/oncemq-id/") {
+		t.Fatalf("the unit must run serve with a state directory for the data and one for the ID:\n%s", unit)
 	}
-	const released = "listen = \"0.0.0.0:9092\"\n[broker]\n" // a file without the key data
+	const released = "listen = \"127.0.0.1:9092\"\n[broker]\n" // a file without the key data
 	t.Chdir(t.TempDir())
 	withBroker(t, "used", func(*rawclient.Client, string) {})
 	if err := os.Symlink("used", "link"); err != nil {

@@ -39,13 +39,14 @@ type serveOptions struct {
 	defaultListener                     broker.ListenerConfig   // as the flags set it
 	listeners                           []broker.ListenerConfig // see applyListeners
 	firstAdmin                          firstAdminOptions
-	clusterID, defaultData              string
+	clusterID                           clusterIDOptions
+	defaultData                         string
 	peers                               peerOptions
 	protection                          protectionOptions
 	registry                            cmdutil.SchemaRegistry
 	log                                 logOptions
 	guard                               *panics.Guard
-	pprof                               bool
+	allowAnonymous, pprof               bool
 	settings                            map[string]string // validated broker settings, by name
 }
 
@@ -53,15 +54,19 @@ const serveHelp = `Run a broker. It serves Kafka clients on --listen, and a web 
 /readyz and Prometheus /metrics on --http. On SIGTERM or Ctrl-C it transfers its leaderships to
 other nodes, completes the requests in flight and exits with code 0, with all data on disk.
 
-The first start creates a cluster and logs its ID. Pass that ID as --cluster-id from then on, so
-that an unmounted volume or a wrong --data is an error instead of a new, empty cluster.
+The first start creates a cluster. With --cluster-id-file, which the systemd unit sets, the node
+remembers the cluster's ID outside --data. An unmounted volume or a wrong --data is then an error
+instead of a new, empty cluster. --cluster-id gives the ID by hand, and overrides the file.
+
+Beyond loopback, each Kafka listener needs a login and --peer-listen needs a cluster secret, or the
+node does not start. On a trusted network, --allow-anonymous lifts both rules.
 
 Listeners
   --tls-cert and --tls-key turn on TLS for --listen, and --tls-client-ca or --sasl make its clients
   authenticate. Named listeners serve other networks, each with its own address and security. A
   client is given the addresses of the listener that it used, so use the same names on all nodes:
 
-    oncemq serve --listen :9092 --advertise oncemq:9092 \
+    oncemq serve --allow-anonymous --listen :9092 --advertise oncemq:9092 \
       --listener host.listen=:29092 --listener host.advertise=localhost:29092
 
   A listener's keys are named like the flags above, and go under [listener.NAME] in the file. With
@@ -71,15 +76,18 @@ Listeners
   may do everything, and creates the others with "oncemq user create".
 
 Console
-  The console at http://localhost:9644/ and the API under /v1 read and write records, so they serve
-  only clients on loopback, as User:ANONYMOUS. With --http-auth, users log in from anywhere. On a
-  trusted network, --http-allow-anonymous admits everyone. ACLs apply in each case. With
-  --schema-registry, both show and search Avro, Protobuf and JSON Schema records as JSON.
+  The console is at http://localhost:9644/, and the API is under /v1. If the Kafka listeners require
+  a login, or with --http-auth, so do the console, the API and /metrics. They accept passwords and
+  OAuth tokens over TLS or from loopback. --oidc-client-id adds single sign-on, and
+  --metrics-token-file admits a scraper to /metrics alone. Without logins, the console and the API
+  serve only clients on loopback, as User:ANONYMOUS, or everyone with --http-allow-anonymous. ACLs
+  apply in each case. With --schema-registry, both show and search Avro, Protobuf and JSON Schema
+  records as JSON.
 
 Clusters
   Without --founders or --join the broker is a single-node cluster. Three nodes store each record
   three times and tolerate one failure. Five nodes with five replicas tolerate two. Start every node
-  with the same founding voters, in the same order:
+  with the same founding voters, in the same order, and add the flags for logins and the secret:
 
     host a:  oncemq serve --listen a:9092 --peer-listen a:9192 --founders a:9192,b:9192,c:9192
     host b:  oncemq serve --listen b:9092 --peer-listen b:9192 --founders a:9192,b:9192,c:9192
@@ -88,8 +96,9 @@ Clusters
   The first start waits for all of them and bootstraps the cluster, which happens only once. Until
   then the list can be corrected. --peer-listen identifies the node in --founders. If it listens
   on another address than its peers dial, set --peer-advertise. With --cluster-secret-file the
-  nodes connect with mutual TLS; without it, keep --peer-listen on a trusted network. To add a secret
-  to a running cluster, restart each node with it and --peer-tls=optional, then each without that.
+  nodes connect with mutual TLS, and --peer-tls=off does without it on a trusted network. To add a
+  secret to a running cluster, restart each node with it and --peer-tls=optional, then each without
+  that flag.
 
   To add a node, give it the peer addresses of some existing ones. A single node must first be
   restarted with --peer-listen. --join never creates a cluster; with --founders as well, the listed
@@ -98,7 +107,7 @@ Clusters
     host d:  oncemq serve --listen d:9092 --peer-listen d:9192 --join a:9192,b:9192
 
   To replace a dead disk, run the same command on an empty one. It takes the place of the silent
-  node that has its peer address, or --node-id. With --cluster-id, that needs --join.
+  node that has its peer address, or --node-id. With a given or remembered ID, that needs --join.
 
 Exit codes
   1  failure
@@ -106,13 +115,14 @@ Exit codes
   3  another process is using the data directory or a copy of it
   4  the data directory has a newer format
   5  the data directory has node-wide corruption, was replaced or is out of date; or it is empty,
-     which --cluster-id without --join does not allow
+     which a given or remembered cluster ID allows only with --join
 
 Configuration
   A flag can also be set by an environment variable (ONCEMQ_ and the flag in upper case, such as
   ONCEMQ_PEER_LISTEN), or in a TOML file named by --config or ONCEMQ_CONFIG:
 
     listen = "0.0.0.0:9092"
+    sasl = ["SCRAM-SHA-512"]
     founders = ["a:9192", "b:9192", "c:9192"]
     [broker]
     log.retention.hours = 720
@@ -141,7 +151,7 @@ func Command(process Process) *cobra.Command {
 		Short: "Run a broker",
 		Long:  serveHelp + settings.Help(),
 		Example: `  oncemq serve
-  oncemq serve --data /var/lib/oncemq --listen 0.0.0.0:9092 --advertise broker1.example.com:9092
+  oncemq serve --listen 0.0.0.0:9092 --sasl SCRAM-SHA-512 --bootstrap-user admin --bootstrap-password-file admin.pw
   oncemq serve --set log.retention.hours=720 --set message.max.bytes=4194304`,
 		Args: cmdutil.NoArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -153,12 +163,13 @@ func Command(process Process) *cobra.Command {
 	flags.StringVar(&o.data, "data", "oncemq-data", "data directory; created if it does not exist")
 	flags.StringVar(&o.defaultData, config.DefaultDataFlag, "",
 		"data directory `DIR` if no flag, variable or file sets --data; for service managers")
-	flags.StringVar(&o.clusterID, "cluster-id", "",
-		"`ID` of the cluster that --data must belong to; an empty data directory is then an error, except with --join")
+	o.clusterID.addFlags(flags)
 
 	o.defaultListener = broker.ListenerConfig{Name: broker.DefaultListener, Listen: "127.0.0.1:9092"}
 	config.AddListenerFlags(flags, listenerFlags(&o.defaultListener))
 	o.firstAdmin.addFlags(flags)
+	flags.BoolVar(&o.allowAnonymous, allowAnonymousFlag, false,
+		"permit Kafka listeners without a login, and --peer-listen without a cluster secret, beyond loopback")
 	listenFlag(flags, &o.http, "http", "127.0.0.1:9644",
 		"address to listen on for the console, the HTTP API, /livez, /readyz and /metrics, "+
 			"or a comma-separated list; if not given, also [::1]")
@@ -250,11 +261,19 @@ func (o *serveOptions) applyConfig(cfg *config.Config) (err error) {
 		return fmt.Errorf("%s: %w", cfg.Source("data"), err)
 	}
 
+	if err := o.clusterID.load(cfg, o.data); err != nil {
+		return err
+	}
+
 	// The rules for the peer flags depend on whether the data directory is empty.
 	if o.peers, err = o.peers.validate(bootstrap.IsEmpty(vfs.OS(), o.data), cfg.Source); err != nil {
 		return err
 	}
 	if err := o.applyProtection(cfg); err != nil {
+		return err
+	}
+
+	if err := o.checkClosed(cfg); err != nil {
 		return err
 	}
 
@@ -270,19 +289,14 @@ func (o *serveOptions) applyConfig(cfg *config.Config) (err error) {
 	return err
 }
 
-// validate checks the HTTP address, rack, cluster ID and data directory. source names where a
-// flag's value was set.
+// validate checks the HTTP address, rack and data directory. source names where a flag's value
+// was set.
 func (o *serveOptions) validate(source func(flag string) string) error {
 	if err := broker.CheckAddresses(broker.SplitList(o.http)...); err != nil {
 		return fmt.Errorf("%s: %w", source("http"), err)
 	}
 	if err := metadata.CheckRack(o.rack); err != nil {
 		return fmt.Errorf("%s: %w", source("rack"), err)
-	}
-	if o.clusterID != "" {
-		if err := bootstrap.CheckClusterID(o.clusterID); err != nil {
-			return fmt.Errorf("%s: %w", source("cluster-id"), err)
-		}
 	}
 	if o.data == "" {
 		return fmt.Errorf("%s: a directory is required", source("data"))
@@ -309,7 +323,8 @@ func serve(ctx context.Context, process Process, o serveOptions) error {
 	b, err := broker.Start(ctx, broker.Config{
 		Dir:               o.data,
 		FS:                process.FS,
-		ClusterID:         o.clusterID,
+		ClusterID:         o.clusterID.expected(),
+		OnCluster:         o.clusterID.remember,
 		Rack:              o.rack,
 		FirstAdmin:        o.firstAdmin.FirstAdmin,
 		Listen:            o.listen,
@@ -345,7 +360,7 @@ func serve(ctx context.Context, process Process, o serveOptions) error {
 		return nil
 	}
 	if err != nil {
-		return nameListenFlag(err)
+		return o.clusterID.nameFile(nameListenFlag(err))
 	}
 
 	// The broker stops by itself only if a Kafka listener fails, and Close then returns the reason.

@@ -63,7 +63,7 @@ func (n *Node) logFirstStart() {
 	}
 	n.env.Logger.Warn("created a new cluster in an empty data directory",
 		"cluster", n.ClusterID(), "data", n.absoluteDir(), "node", n.NodeID(), "nodes", max(1, len(n.cfg.Founders)),
-		"hint", "restart with --cluster-id="+n.ClusterID()+" to reject an empty or wrong data directory")
+		"hint", "from now on, --cluster-id-file or --cluster-id rejects an empty or wrong data directory")
 }
 
 // absoluteDir returns the data directory for messages, where a relative path would hide a wrong
