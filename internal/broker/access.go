@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"strings"
 	"time"
 
@@ -17,7 +16,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/security"
-	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/security/scram"
 )
@@ -61,22 +59,13 @@ func (a FirstAdmin) create(ctx context.Context, env node.Env, n *node.Node) erro
 			return fmt.Errorf("create the bootstrap user: %w", err)
 		}
 		if user := n.Topics().Users().ByName(a.Name); user != nil && user.ID == command.User.NewID {
-			logFirstAdmin(env.Logger, a.Name, n.Topics().ACLMode())
+			env.Logger.Info("created the first admin", "user", a.Name, "acl_mode", n.Topics().ACLMode())
 		}
 	}
 	if n.Topics().FirstAdmin() != security.User(a.Name) {
 		env.Logger.Warn("bootstrap-user is ignored because the cluster has had other users", "user", a.Name)
 	}
 	return nil
-}
-
-func logFirstAdmin(logger *slog.Logger, name string, mode acl.Mode) {
-	if mode == acl.Enforce {
-		logger.Info("created the first admin; ACLs are enforced", "user", name)
-		return
-	}
-	logger.Warn("created the first admin; ACLs are not enforced because the cluster is not new", "user", name,
-		"hint", "add ACLs for the existing clients, then run `oncemq acl mode enforce`")
 }
 
 func (a FirstAdmin) command(random io.Reader) (*metadata.CreateFirstAdmin, error) {
@@ -99,25 +88,6 @@ func superUsers(v settings.Values) (principals []security.Principal) {
 		principals = append(principals, security.Principal(p))
 	}
 	return principals
-}
-
-// applyAuthorizer applies authorizer.class.name, and warns of a cluster that is configured for ACLs
-// but does not enforce them. The mode belongs to the cluster, so the setting only gives it its first
-// value: a restart must not undo `oncemq acl mode`.
-func applyAuthorizer(ctx context.Context, v settings.Values, n *node.Node, log *slog.Logger) error {
-	for v.Authorizer && !n.Topics().HasACLMode() {
-		if len(superUsers(v)) == 0 && n.Topics().FirstAdmin() == "" {
-			return errors.New("authorizer.class.name would lock out every client: also set super.users or --bootstrap-user")
-		}
-		err := n.Execute(ctx, &metadata.SetACLMode{Mode: acl.Enforce, Initial: true})
-		if err != nil && !errors.Is(err, controller.ErrOutcomeUnknown) {
-			return fmt.Errorf("enforce ACLs for authorizer.class.name: %w", err)
-		}
-	}
-	if mode := n.Topics().ACLMode(); mode != acl.Enforce && (v.Authorizer || v.SuperUsers != "") {
-		log.Warn("ACLs are not enforced, so every client may do everything; see `oncemq acl mode`", "mode", mode)
-	}
-	return nil
 }
 
 // openAuditLog returns the function that records events until the broker has stopped. It is nil

@@ -39,7 +39,7 @@ func TestAuthorizerSettingSetsFirstMode(t *testing.T) {
 				t.Errorf("mode = %s, want %s", mode, want)
 			}
 			for principal, super := range map[security.Principal]bool{"User:a": true, "User:CN=b,O=c": true, "User:c": false} {
-				err := core.Server.AuthorizeSuperUser(t.Context(), &request.Session{Listener: &request.Listener{}, Principal: principal}, "test")
+				err := core.Server.AuthorizeCluster(t.Context(), &request.Session{Listener: &request.Listener{}, Principal: principal}, "test", request.SuperUsersOnly)
 				if (err == nil) != (super || want == acl.Audit) {
 					t.Errorf("%s in mode %s: error = %v", principal, want, err)
 				}

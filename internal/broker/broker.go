@@ -27,10 +27,9 @@ type Broker struct {
 	http        *http.Server // nil if Config.HTTP is empty
 	httpSockets *listenerSet
 	httpAddr    string
-	httpGate    httpGate            // nil without Config.HTTP
-	console     *httpserver.Console // nil if it is off
-	api         *api.API            // nil until the console is open
-	core        *Core               // set before started
+	gate        *httpserver.Gate // nil without an HTTP server
+	api         *api.API         // nil until the console is open
+	core        *Core            // set before started
 
 	cleanups []func() // stop what follows or writes files, after the core is closed
 
@@ -150,6 +149,9 @@ func (b *Broker) open(ctx context.Context) error {
 		ConnectionsMax:   cfg.Files.Connections,
 		Audit:            record,
 		FirstAdmin:       cfg.FirstAdmin,
+		LoginRule:        cfg.LoginRule(),
+		InitialACLMode:   cfg.InitialACLMode,
+		ConsoleSessions:  b.consoleSessions(),
 		Logins:           slices.ContainsFunc(cfg.Listeners, ListenerConfig.hasLogin),
 	})
 	if err != nil {
@@ -207,7 +209,9 @@ func (b *Broker) nodeConfig(peers net.Listener, peerTLS *transport.TLS) node.Con
 
 // connectCore gives the open core to the HTTP server, which has run without one so far.
 func (b *Broker) connectCore() {
-	b.openHTTPGate()
+	// A starting node serves its metrics without asking the ACLs, so they must apply before it has any
+	// that name a topic.
+	b.openGate()
 
 	b.metrics.AddNode(b.core.Node)
 	b.metrics.AddMoves(b.core.Admin.MovesWithoutSpace, b.core.Node.CopiesWithoutSpace)
@@ -215,11 +219,6 @@ func (b *Broker) connectCore() {
 	b.metrics.AddShares(b.core.Shares.Stats)
 	b.metrics.AddTransactions(b.core.Transactions, b.core.Calls)
 	b.metrics.Add(b.core.Server)
-
-	b.openConsole()
-	if b.api != nil {
-		b.core.drainHTTP = b.api.Drain
-	}
 }
 
 // listenForPeers binds the peer listener, which the node closes. It returns nil without

@@ -13,7 +13,9 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/panics"
+	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/certfile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -46,15 +48,19 @@ type Config struct {
 	Listeners []ListenerConfig
 	// FirstAdmin is optional.
 	FirstAdmin FirstAdmin
+	// InitialACLMode, if set, is given to a cluster that has no ACL mode, in place of the default.
+	InitialACLMode acl.Mode
 	// HTTP is the address of the HTTP server. If it is empty, no HTTP server runs.
 	HTTP string
 	// Pprof enables /debug/pprof/ on the HTTP server.
 	Pprof bool
 	// HTTPTLS turns on TLS for the HTTP server. It has no ClientCA, which would lock out probes.
 	HTTPTLS certfile.Files
-	// HTTPAuth requires a login on the HTTP server for all but the probes. It needs HTTPTLS or
-	// loopback.
+	// HTTPAuth requires a login on the HTTP server for all but the probes, even if a Kafka listener needs
+	// none. It needs HTTPTLS or loopback.
 	HTTPAuth bool
+	// MetricsToken is httpserver.Access.MetricsToken.
+	MetricsToken secret.Value
 	// Console configures the web console and the HTTP API on the HTTP server.
 	Console ConsoleConfig
 	// AuditLog, if set, is the file to which logins, denials and changes are appended.

@@ -19,11 +19,12 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/audit"
+	"github.com/oncemq/oncemq/internal/security/oauth"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// ConsoleConfig says who may use the web console and the HTTP API. With the zero value that is every
-// user with Config.HTTPAuth, and else only a loopback client, as User:ANONYMOUS.
+// ConsoleConfig says who may use the web console and the HTTP API. With the zero value those are the
+// clients that log in, and loopback clients as User:ANONYMOUS if a Kafka listener admits them too.
 type ConsoleConfig struct {
 	// Off removes the console and the API. The node still serves those of other nodes.
 	Off bool
@@ -32,6 +33,8 @@ type ConsoleConfig struct {
 	// Hosts are the host names that AllowAnonymous accepts, and /metrics on loopback, besides those
 	// of the node.
 	Hosts []string
+	// SignOn, if it has an ID, turns on single sign-on; see Config.NewSignOn.
+	SignOn oauth.Client
 	// Schemas, if set, decodes records with a schema registry. The caller closes it.
 	Schemas *schemaregistry.Decoder
 }
@@ -69,20 +72,30 @@ func (b *Broker) httpHosts() []string {
 	return hosts
 }
 
-// openConsole starts to serve the console and the API once the core is open.
-func (b *Broker) openConsole() {
-	if b.console == nil {
+// openGate gives the HTTP server the users and the ACLs, the console and the API, once the core is open.
+func (b *Broker) openGate() {
+	if b.gate == nil {
 		return
 	}
+
+	opened := httpserver.Node{Accounts: httpAccounts{b.core.Server.Env, b.core.Server.Logins, b.core.Node, b.core.hub}}
+	if !b.cfg.Console.Off {
+		b.api = b.newAPI()
+		b.core.drainHTTP = b.api.Drain
+		opened.Page, opened.API = webui.Handler(), b.api
+	}
+	b.gate.Open(opened)
+}
+
+func (b *Broker) newAPI() *api.API {
 	n := b.core.Node
-	b.api = api.New(api.Config{
+	return api.New(api.Config{
 		Node: b, Dial: b.core.Dial, Seed: request.NodeAddress(n.NodeID()), Caller: request.SessionFrom,
 		Listeners: b.clientListeners,
 		NodeID:    n.NodeID(), ClusterID: n.ClusterID(), Version: b.cfg.Version, Schemas: b.cfg.Console.Schemas,
 		Now: time.Now, MemoryBytes: b.cfg.Memory.HTTP(api.MemoryBytesDefault), Decompressors: b.core.Server.Config.Decompressors,
 		LogLimit: func(reached sharedlimit.Event) { b.core.Server.LogLimit(reached) },
 	})
-	b.console.Open(httpserver.ConsoleNode{Page: webui.Handler(), API: b.api, LoginOnly: b.loginOnly()})
 }
 
 // Authorize implements api.Node. It records only a denial that takes effect, because the Kafka
@@ -132,24 +145,18 @@ func (b *Broker) clientListeners() (all []api.Listener) {
 	return all
 }
 
-// loginOnly reports whether the clients of every Kafka listener must authenticate.
-func (b *Broker) loginOnly() bool {
-	return !slices.ContainsFunc(b.cfg.Listeners, ListenerConfig.isAnonymous)
-}
-
 // isAnonymous reports whether the listener's clients need not authenticate.
 func (l ListenerConfig) isAnonymous() bool { return len(l.SASL) == 0 && l.TLS.ClientCA == "" }
 
 // ConsoleURL returns the address of the console for a browser, or "" if the console is off or its
 // access rules admit no client at any address of Config.HTTP.
 func (b *Broker) ConsoleURL() string {
-	if b.console == nil {
+	if b.api == nil {
 		return ""
 	}
-	scheme, open := "http://", b.cfg.HTTPAuth || b.cfg.Console.AllowAnonymous
-	if !open && b.loginOnly() {
-		return ""
-	}
+
+	scheme := "http://"
+	open := b.gate.Console == httpserver.Anywhere || b.gate.Login != nil && b.cfg.HTTPTLS.Cert != ""
 	if b.cfg.HTTPTLS.Cert != "" {
 		scheme = "https://"
 	}
@@ -168,21 +175,19 @@ func (b *Broker) ConsoleURL() string {
 
 // logConsole logs where the console is, and warns if it is open to all.
 func (b *Broker) logConsole() {
-	if b.console == nil {
+	if b.api == nil {
 		return
 	}
 	log, url := b.cfg.Logger, b.ConsoleURL()
 	switch {
-	case b.cfg.HTTPAuth:
+	case url == "":
+		log.Info("the console is unreachable because --http has no loopback address", "hint", "add one, or set --http-auth with TLS")
+	case b.gate.Console == httpserver.Nowhere:
 		log.Info("serving the console", "url", url, "access", "login")
-	case b.cfg.Console.AllowAnonymous:
+	case b.gate.Console == httpserver.Anywhere:
 		log.Info("serving the console", "url", url, "access", "anonymous")
-	case url != "":
-		log.Info("serving the console", "url", url, "access", "loopback")
-	case b.loginOnly():
-		log.Info("the console is closed because all Kafka listeners require a login", "hint", "set --http-auth")
 	default:
-		log.Info("the console is unreachable because --http has no loopback address", "hint", "add one, or set --http-auth")
+		log.Info("serving the console", "url", url, "access", "loopback")
 	}
 	if b.cfg.Console.AllowAnonymous && b.httpSockets.isPublic() {
 		log.Warn("console and HTTP API open beyond loopback without authentication; every client that reaches the port is User:ANONYMOUS",

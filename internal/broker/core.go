@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/consumergroup/sharecalls"
 	"github.com/oncemq/oncemq/internal/consumergroup/sharemembers"
@@ -24,6 +25,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/server/errcode"
@@ -52,6 +54,11 @@ type CoreConfig struct {
 	ListenerSettings map[string]string
 	// FirstAdmin, if set, is created before OpenCore returns.
 	FirstAdmin FirstAdmin
+	// LoginRule and InitialACLMode, which may be empty, decide the ACL mode of a cluster without one.
+	LoginRule      LoginRule
+	InitialACLMode acl.Mode
+	// ConsoleSessions, if set, serves peercall.ConsoleSession.
+	ConsoleSessions leadercall.Method
 	// Logins says that a listener has TLS or SASL, whose pending connections share ConnectionsMax.
 	Logins bool
 	// Audit is request.Config.Audit.
@@ -77,6 +84,7 @@ type Core struct {
 	Shares *sharecalls.Service
 	Server *server.Server
 
+	hub *leadercall.Hub
 	// drainHTTP waits for the HTTP requests in flight, which are clients of Server, until its context
 	// ends. It may be replaced before Serve.
 	drainHTTP func(context.Context)
@@ -114,6 +122,9 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	cfg.Node.ShareGroups = shares
 	members := sharemembers.NewTable(cfg.Node.Calls)
 	cfg.Node.Calls.Handle(leadercall.Members, leadercall.ReadRoute, members.Receive)
+	if cfg.ConsoleSessions != nil {
+		cfg.Node.Calls.HandleMethod(peercall.ConsoleSession, cfg.ConsoleSessions)
+	}
 
 	n, err := node.Open(ctx, env, cfg.Node)
 	if err != nil {
@@ -129,7 +140,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 		return nil, errors.Join(fmt.Errorf("resolve the data directory: %w", err), n.Close())
 	}
 
-	c := &Core{Node: n, Calls: calls, Shares: shares, drainHTTP: func(context.Context) {}}
+	c := &Core{Node: n, Calls: calls, Shares: shares, hub: cfg.Node.Calls, drainHTTP: func(context.Context) {}}
 	c.aborted, c.abort = context.WithCancel(context.Background())
 	c.startAdmin(ctx, env, cfg.Node)
 	c.startCoordinators(env, cfg.Node.Settings, cfg.Node.Memory)
@@ -179,11 +190,7 @@ func (cfg *CoreConfig) prepareCluster(ctx context.Context, env node.Env, n *node
 			return err
 		}
 	}
-
-	if err := cfg.FirstAdmin.create(ctx, env, n); err != nil {
-		return err
-	}
-	return applyAuthorizer(ctx, cfg.Node.Settings, n, env.Logger)
+	return cfg.prepareAccess(ctx, env, n)
 }
 
 // startAdmin creates c.Admin, and runs its mover until Close if the node can have peers.

@@ -19,6 +19,7 @@ type streamHead struct {
 	Principal security.Principal `json:"principal"`
 	Address   netip.Addr         `json:"address"`
 	Login     metadata.ID        `json:"login,omitzero"`
+	Groups    security.Groups    `json:"groups,omitempty"`
 }
 
 // Dial returns a Kafka connection on which a node serves the HTTP client caller: a pipe to this
@@ -48,7 +49,7 @@ func (c *Core) dial(ctx context.Context, caller *request.Session, node int32) (n
 		}
 		return pipeConn{client}, nil
 	}
-	head, err := json.Marshal(streamHead{caller.Principal, caller.Address, caller.Login})
+	head, err := json.Marshal(streamHead{caller.Principal, caller.Address, caller.Login, caller.Groups})
 	if err != nil {
 		return nil, err
 	}
@@ -63,6 +64,7 @@ func (c *Core) serveStream(ctx context.Context, encoded []byte, nc net.Conn) err
 	}
 	caller := request.NewHTTPSession(head.Principal, head.Address)
 	caller.Login = head.Login
+	caller.Groups = head.Groups
 	return c.Server.ServeConn(ctx, nc, caller)
 }
 

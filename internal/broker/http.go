@@ -2,16 +2,19 @@ package broker
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"errors"
-	"net/http"
 	"os"
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/httplimit"
 	"github.com/oncemq/oncemq/internal/httpserver"
+	"github.com/oncemq/oncemq/internal/security/oauth"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/server/sasl"
 )
@@ -25,61 +28,114 @@ func (c Config) CheckHTTPAuth() error {
 	return nil
 }
 
+// NewSignOn returns the console's single sign-on at the issuer of the first listener that accepts
+// tokens. It returns nil without Console.SignOn, and contacts no server.
+func (c Config) NewSignOn() (*oauth.SignOn, error) {
+	at := slices.IndexFunc(c.Listeners, ListenerConfig.takesTokens)
+	switch client := c.Console.SignOn; {
+	case client.ID == "" && (!client.Secret.IsEmpty() || len(client.Scopes) > 0):
+		return nil, errors.New("a value is required with the other oidc keys")
+	case client.ID == "":
+		return nil, nil
+	case at < 0:
+		return nil, errors.New("single sign-on uses the issuer of a Kafka listener, but none has OAUTHBEARER in sasl")
+	case c.Console.Off || c.Console.AllowAnonymous:
+		return nil, errors.New("has no effect with --no-console or --http-allow-anonymous")
+	}
+	return oauth.NewSignOn(c.Listeners[at].OAuth, c.Console.SignOn)
+}
+
 // serveHTTP starts the HTTP server, if there is one.
 func (b *Broker) serveHTTP(ctx context.Context) (err error) {
 	cfg := &b.cfg
 	if cfg.HTTP == "" {
 		return nil
 	}
+
 	var secure *tls.Config
 	if cfg.HTTPTLS.Cert != "" {
 		if secure, err = b.openTLS(string(HTTPListener), cfg.HTTPTLS); err != nil {
 			return err
 		}
 	}
+	access, err := b.httpAccess()
+	if err != nil {
+		return err
+	}
 	l, err := b.listen(ctx, HTTPListener, cfg.HTTP)
 	if err != nil {
 		return err
 	}
-	handler := httpserver.Handler(b.Ready, b.metrics, cfg.Pprof)
-	handler = httpserver.WithCaughtUp(handler, b.Ready, func() string { return b.core.Node.CatchingUp() })
-	access := httpserver.Access{AllowAnonymous: cfg.Console.AllowAnonymous, Hosts: b.httpHosts()}
-	hostsFile, _ := os.ReadFile("/etc/hosts") // without it there are no aliases
-	b.httpGate = &httpserver.Anonymous{Loopback: !l.isPublic(), Hosts: append(httpserver.LoopbackAliases(string(hostsFile)), access.Hosts...)}
-	if cfg.HTTPAuth {
-		access.Login = httpserver.NewLogin(cfg.Logger, time.Now)
-		b.httpGate = access.Login
-	}
-	handler = b.httpGate.Protect(handler)
-	if !cfg.Console.Off {
-		b.console = &httpserver.Console{Access: access}
-		handler = b.console.Mount(handler, time.Now)
-	}
+	access.LoopbackPort = !l.isPublic()
+
+	operations := httpserver.Handler(b.Ready, b.metrics, cfg.Pprof)
+	operations = httpserver.WithCaughtUp(operations, b.Ready, func() string { return b.core.Node.CatchingUp() })
+	b.gate = &httpserver.Gate{Access: access, Operations: operations, NoConsole: cfg.Console.Off, Now: time.Now}
 	b.httpSockets, b.httpAddr = l, l.Addr().String()
+
 	// The division of the open file limit leaves half as many files as Kafka connections get.
-	b.http = httplimit.Serve(l, handler, httplimit.Options{
+	b.http = httplimit.Serve(l, b.gate, httplimit.Options{
 		TLS: secure, Connections: cfg.Files.Connections / 8 * 3, Log: cfg.Logger, Now: time.Now, Panics: cfg.Panics,
 	})
 	return nil
 }
 
-// httpGate decides who may read /metrics and pprof.
-type httpGate interface {
-	Protect(next http.Handler) http.Handler
-	Open(httpserver.Accounts)
-}
+// httpAccess returns the rules of the HTTP port, after the Kafka listeners are bound. A client that needs
+// a login for them needs one for HTTP too. ACLs alone would not keep it out, because one for User:*
+// includes User:ANONYMOUS.
+func (b *Broker) httpAccess() (access httpserver.Access, err error) {
+	hostsFile, _ := os.ReadFile("/etc/hosts") // without it there are no aliases
+	access = httpserver.Access{MetricsToken: b.cfg.MetricsToken, Hosts: b.httpHosts(), Aliases: httpserver.LoopbackAliases(string(hostsFile))}
 
-// openHTTPGate applies the users and ACLs once the core is open.
-func (b *Broker) openHTTPGate() {
-	if b.httpGate != nil {
-		b.httpGate.Open(httpAccounts{b.core.Server.Env, b.core.Server.Logins})
+	switch anonymous, login := b.cfg.reaches(); {
+	case b.cfg.Console.AllowAnonymous:
+		access.Console, access.Metrics = httpserver.Anywhere, httpserver.Anywhere
+		return access, nil
+	case login == httpserver.Nowhere:
+		access.Console, access.Metrics = httpserver.Loopback, httpserver.Anywhere
+		return access, nil
+	case !b.cfg.HTTPAuth:
+		access.Console, access.Metrics = min(anonymous, httpserver.Loopback), anonymous
 	}
+
+	logins := httpserver.LoginConfig{Log: b.cfg.Logger, Now: time.Now, Random: rand.Reader}
+	for _, l := range b.kafka {
+		if l.config.takesTokens() {
+			logins.Issuers = append(logins.Issuers, sasl.Options{
+				Tokens: l.served.Tokens, PrincipalPrefix: l.config.PrincipalPrefix, LocalUsers: l.config.LocalUsers,
+			})
+		}
+	}
+
+	signOn, err := b.cfg.NewSignOn()
+	if signOn != nil {
+		logins.SignOn = signOn
+	}
+	access.Login = httpserver.NewLogin(logins)
+	return access, err
 }
 
-// httpAccounts adapts a server to httpserver.Accounts.
+// consoleSessions returns CoreConfig.ConsoleSessions.
+func (b *Broker) consoleSessions() leadercall.Method {
+	if b.gate == nil || b.gate.Login == nil {
+		return nil
+	}
+	return b.gate.Login.ServeSessions
+}
+
+// httpAccounts adapts a core to httpserver.Accounts.
 type httpAccounts struct {
 	*request.Env
 	*sasl.Authenticator
+	node *node.Node
+	hub  *leadercall.Hub
 }
 
-func (a httpAccounts) User(name string) *metadata.User { return a.Node.Topics().Users().ByName(name) }
+func (a httpAccounts) User(name string) *metadata.User   { return a.node.Topics().Users().ByName(name) }
+func (a httpAccounts) Refresh(ctx context.Context) error { return a.node.Refresh(ctx) }
+func (a httpAccounts) ClusterID() string                 { return a.node.ClusterID() }
+func (a httpAccounts) NodeID() int32                     { return a.node.NodeID() }
+
+func (a httpAccounts) Call(ctx context.Context, node int32, method uint8, request []byte) ([]byte, error) {
+	return a.hub.CallMethod(ctx, node, method, request)
+}

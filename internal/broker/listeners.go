@@ -40,6 +40,8 @@ type ListenerConfig struct {
 	OAuth oauth.Config
 	// PrincipalPrefix is put before the subjects of certificates and tokens.
 	PrincipalPrefix string
+	// LocalUsers are the local users whose names a certificate or token may have.
+	LocalUsers []string
 	// PrincipalRules map the subjects of certificates. See security.ParseMappingRules.
 	PrincipalRules string
 }
@@ -89,6 +91,12 @@ func (l ListenerConfig) check() (key string, err error) {
 		return "tls-client-ca", errors.New("a CA file is required with tls-client-ca-password-file")
 	case l.PrincipalRules != "" && (l.TLS.ClientCA == "" || len(l.SASL) > 0):
 		return "principal-mapping-rules", errors.New("has no effect unless the listener has tls-client-ca and no sasl")
+	case len(l.LocalUsers) > 0 && !l.takesTokens() && (l.TLS.ClientCA == "" || len(l.SASL) > 0):
+		return "principal-local-users", errors.New("has no effect unless the listener's clients log in with tokens or certificates")
+	case slices.ContainsFunc(l.LocalUsers, func(name string) bool {
+		return security.CheckUserName(name) != nil || strings.HasPrefix(name, security.UserPrefix)
+	}):
+		return "principal-local-users", errors.New("must be user names, without User: or a wildcard")
 	case len(l.PrincipalPrefix) > principalPrefixMax || strings.ContainsFunc(l.PrincipalPrefix, func(c rune) bool { return !unicode.IsPrint(c) }):
 		return "principal-prefix", fmt.Errorf("must be at most %d bytes of printable text", principalPrefixMax)
 	}
@@ -184,7 +192,7 @@ func (l ListenerConfig) protocol() string {
 // listenForClients binds a Kafka listener and adds it to b.kafka.
 func (b *Broker) listenForClients(ctx context.Context, config ListenerConfig) (err error) {
 	l := &kafkaListener{config: config, advertised: metadata.Listener{Name: config.Name}}
-	l.served = &request.Listener{Name: config.Name, SASL: config.SASL, PrincipalPrefix: config.PrincipalPrefix}
+	l.served = &request.Listener{Name: config.Name, SASL: config.SASL, PrincipalPrefix: config.PrincipalPrefix, LocalUsers: config.LocalUsers}
 	if l.served.PrincipalRules, err = security.ParseMappingRules(config.PrincipalRules); err != nil {
 		return err
 	}
@@ -193,7 +201,7 @@ func (b *Broker) listenForClients(ctx context.Context, config ListenerConfig) (e
 			return err
 		}
 	}
-	if slices.Contains(config.SASL, sasl.OAuthBearer) {
+	if config.takesTokens() {
 		if l.served.Tokens, err = b.openTokens(ctx, config); err != nil {
 			return err
 		}
@@ -282,7 +290,6 @@ func (b *Broker) logListeners() {
 				"listener", l.config.Name, "listening", l.sockets.String(), "hint", "set sasl or tls-client-ca: see docs/security.md")
 		}
 		b.warnOfUnusableListener(l)
-		b.warnOfSharedPrincipals(l.config)
 	}
 	b.warnOfUnusableAdmin()
 }

@@ -17,14 +17,14 @@ func (l ListenerConfig) checkSASL() (key string, err error) {
 	if err := sasl.CheckMechanisms(l.SASL); err != nil {
 		return "sasl", err
 	}
-	enabled := slices.Contains(l.SASL, sasl.OAuthBearer)
+	enabled := l.takesTokens()
 	for _, k := range []struct {
 		key, value string
 		required   bool
 	}{
 		{"oauth-jwks", l.OAuth.JWKS, true}, {"oauth-issuer", l.OAuth.Issuer, true}, {"oauth-audience", l.OAuth.Audience, false},
 		{"oauth-ca", l.OAuth.CAFile, false}, {"oauth-ca-password-file", l.OAuth.CAPassword.File, false},
-		{"oauth-subject-claim", l.OAuth.SubjectClaim, false},
+		{"oauth-subject-claim", l.OAuth.SubjectClaim, false}, {"oauth-groups-claim", l.OAuth.GroupsClaim, false},
 	} {
 		switch {
 		case enabled && k.required && k.value == "":
@@ -58,6 +58,8 @@ func (b *Broker) openTokens(ctx context.Context, l ListenerConfig) (*oauth.Valid
 	return tokens, nil
 }
 
+func (l ListenerConfig) takesTokens() bool { return slices.Contains(l.SASL, sasl.OAuthBearer) }
+
 // takesPasswords reports whether the cluster's users can log in at the listener.
 func (l ListenerConfig) takesPasswords() bool {
 	return slices.ContainsFunc(l.SASL, func(mechanism string) bool { return mechanism != sasl.OAuthBearer })
@@ -77,21 +79,6 @@ func (b *Broker) warnOfUnusableListener(l *kafkaListener) {
 	if l.config.takesPasswords() && b.core.Node.Topics().Users() == nil {
 		b.cfg.Logger.Warn("the cluster has no users, so no login with a password can succeed",
 			"listener", l.config.Name, "hint", "restart with --bootstrap-user and --bootstrap-password-file")
-	}
-}
-
-// warnOfSharedPrincipals logs if a token issuer or CA can name the cluster's users, such as its admin.
-func (b *Broker) warnOfSharedPrincipals(l ListenerConfig) {
-	if l.PrincipalPrefix != "" || b.core.Node.Topics().Users() == nil {
-		return
-	}
-	if l.PrincipalRules != "" {
-		b.cfg.Logger.Warn("a certificate that is mapped to a user's name has that user's rights",
-			"listener", l.Name, "hint", "set principal-prefix: see docs/security.md")
-	}
-	if slices.Contains(l.SASL, sasl.OAuthBearer) {
-		b.cfg.Logger.Warn("a token whose subject is a user's name has that user's rights",
-			"listener", l.Name, "hint", "set principal-prefix: see docs/security.md")
 	}
 }
 

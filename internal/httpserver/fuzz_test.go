@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -15,7 +14,7 @@ import (
 // No request gets beyond the probes without the password, even while the password is remembered.
 // With the password, a request gets only its user's rights.
 func FuzzLogin(f *testing.F) {
-	for _, target := range []string{"/v1/topics", "/console/", "/metrics", "/livez", "/livez/../metrics", "/%76%31/", "http://a/debug/pprof/"} {
+	for _, target := range []string{"/v1/topics", "/console/", "/console/session", "/metrics", "/livez", "/livez/../metrics", "/%76%31/", "http://a/debug/pprof/"} {
 		head := "GET " + target + " HTTP/1.1\r\nHost: localhost\r\n"
 		for _, credentials := range []string{"app:hunter2", "app:hunter", "app\n:hunter2", "ANONYMOUS:"} {
 			f.Add(head+"Authorization: Basic ", credentials)
@@ -35,12 +34,12 @@ func FuzzLogin(f *testing.F) {
 
 		l := openLogin(t)
 		l.get("/metrics", "app:hunter2", http.StatusOK)
-		w := respond(routesThatCheckTheCaller(t, l.login, valid), r)
+		w := respond(routesThatCheckTheCaller(l, valid), r)
 
 		if valid && w.Code == http.StatusUnauthorized {
 			t.Error("the right password was rejected")
 		}
-		if len(l.events) != l.checks {
+		if len(l.events) < l.checks {
 			t.Errorf("%d password checks have %d audit events", l.checks, len(l.events))
 		}
 		if output := fmt.Sprint(&l.log, l.events, w.Body); strings.Contains(output, "hunter2") && !strings.Contains(user, "hunter2") {
@@ -51,7 +50,8 @@ func FuzzLogin(f *testing.F) {
 
 // routesThatCheckTheCaller fails the test if a request reaches a handler that it must not reach.
 // valid says whether the request has the credentials of oneUser.
-func routesThatCheckTheCaller(t *testing.T, login *Login, valid bool) http.Handler {
+func routesThatCheckTheCaller(l *loginTest, valid bool) http.Handler {
+	t := l.t
 	forUsers := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if caller := request.SessionFrom(r.Context()).Principal; !valid || caller != "User:app" {
 			t.Errorf("%q was served as %q; valid credentials: %t", r.URL.Path, caller, valid)
@@ -64,7 +64,7 @@ func routesThatCheckTheCaller(t *testing.T, login *Login, valid bool) http.Handl
 		}
 	})
 
-	console := &Console{Access: Access{Login: login}}
-	console.Open(ConsoleNode{Page: forUsers, API: forUsers})
-	return console.Mount(login.Protect(others), time.Now)
+	l.gate.Operations = others
+	l.gate.Open(Node{Accounts: l.oneUser, Page: naming("page"), API: forUsers})
+	return l.gate
 }

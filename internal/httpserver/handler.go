@@ -5,11 +5,12 @@
 //
 //  1. Node metrics are read from the node at scrape time. There is no global registry.
 //  2. The number of connections, the time per request and the memory per request are limited.
-//  3. A request reaches the console or the API only with the session that Access has given it.
+//  3. A request reaches the API only with the caller that the Gate has found for it.
+//  4. Credentials count only if they have come over TLS or from loopback. The metrics token is exempt,
+//     because it opens only what the same connection shows anyway.
 //
-// A request passes through package httplimit, TLS and Console.Mount, which keeps those for the
-// console and the API. The others go through Login.Protect or Anonymous.Protect to Handler, which
-// calls into the node.
+// A request passes through package httplimit, TLS and the Gate, which applies Access and asks Login
+// about credentials. It then reaches the console, the API or Handler, which calls into the node.
 package httpserver
 
 import (

@@ -2,6 +2,7 @@ package httpserver
 
 import (
 	"context"
+	"crypto/rand"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -14,6 +15,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -22,6 +25,7 @@ import (
 
 // oneUser is Accounts whose only user may describe the cluster.
 type oneUser struct {
+	Accounts
 	user        *metadata.User
 	password    string
 	duringCheck func(context.Context) error
@@ -46,38 +50,49 @@ func (a *oneUser) User(name string) *metadata.User {
 	return a.user
 }
 
-func (*oneUser) AuthorizeCluster(context.Context, *request.Session, string, acl.Operation) error {
+func (*oneUser) AuthorizeCluster(_ context.Context, s *request.Session, _ string, op acl.Operation) error {
+	if op == request.SuperUsersOnly && s.Principal != security.Anonymous {
+		return request.ErrDenied
+	}
 	return nil
 }
 
-func (*oneUser) AuthorizeSuperUser(context.Context, *request.Session, string) error {
-	return request.ErrDenied
+func (*oneUser) ClusterID() string { return "c" }
+func (*oneUser) NodeID() int32     { return 1 }
+
+func (*oneUser) Call(context.Context, int32, uint8, []byte) ([]byte, error) {
+	return nil, transport.ErrNotConnected
 }
 
 func (a *oneUser) Audit(_ *request.Session, event audit.Event) { a.events = append(a.events, event) }
 
 type loginTest struct {
 	*oneUser
-	t     *testing.T
-	ctx   context.Context
-	login *Login
-	log   strings.Builder
+	t    *testing.T
+	ctx  context.Context
+	gate *Gate
+	log  strings.Builder
 }
 
 func newLoginTest(t *testing.T) *loginTest {
 	l := &loginTest{oneUser: &oneUser{user: new(metadata.User), password: "hunter2"}, t: t, ctx: t.Context()}
-	l.login = NewLogin(slog.New(slog.NewTextHandler(&l.log, nil)), func() time.Time { return time.Time{} })
+	login := NewLogin(LoginConfig{Log: slog.New(slog.NewTextHandler(&l.log, nil)), Now: func() time.Time { return time.Time{} }, Random: rand.Reader})
+	l.gate = &Gate{Access: Access{Login: login}, Operations: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), Now: time.Now}
 	return l
+}
+
+func (l *loginTest) open(accounts Accounts) {
+	l.gate.Open(Node{Accounts: accounts, API: naming("api")})
 }
 
 // get checks the status of a request with credentials of the form USER:PASSWORD, or none.
 func (l *loginTest) get(path, credentials string, want int) {
 	l.t.Helper()
-	r, w := httptest.NewRequestWithContext(l.ctx, "GET", path, nil), httptest.NewRecorder()
+	r, w := httptest.NewRequestWithContext(l.ctx, "GET", "https://node"+path, nil), httptest.NewRecorder()
 	if user, password, ok := strings.Cut(credentials, ":"); ok {
 		r.SetBasicAuth(user, password)
 	}
-	l.login.Protect(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})).ServeHTTP(w, r)
+	l.gate.ServeHTTP(w, r)
 	if w.Code != want || (w.Header().Get("WWW-Authenticate") != "") != (want == http.StatusUnauthorized) {
 		l.t.Errorf("GET %s as %q = %d %v, want %d", path, credentials, w.Code, w.Header(), want)
 	}
@@ -88,7 +103,7 @@ func TestLoginProtectsAllButProbes(t *testing.T) {
 	l.get("/livez", "", 200)
 	l.get("/readyz", "app:wrong", 200)
 	l.get("/metrics", "app:hunter2", 503)
-	l.login.Open(l.oneUser)
+	l.open(l.oneUser)
 	l.get("/metrics", "app:hunter2", 200)
 	for _, path := range []string{"/debug/pprof/heap", "/metrics/../debug/pprof/", "/livez/../metrics", "/livez/", "/new"} {
 		l.get(path, "", 401)
@@ -98,7 +113,7 @@ func TestLoginProtectsAllButProbes(t *testing.T) {
 
 func TestPasswordIsHashedOnceWhileItsUserIsUnchanged(t *testing.T) {
 	l := newLoginTest(t)
-	l.login.Open(l.oneUser)
+	l.open(l.oneUser)
 	for range 3 {
 		l.get("/metrics", "app:hunter2", 200)
 		l.get("/metrics", "app:hunter3", 401)
@@ -123,7 +138,7 @@ func TestPasswordIsHashedOnceWhileItsUserIsUnchanged(t *testing.T) {
 
 func TestUndecidedLoginIsRetriable(t *testing.T) {
 	l := newLoginTest(t)
-	l.login.Open(l.oneUser)
+	l.open(l.oneUser)
 	l.duringCheck = func(context.Context) error { return sasl.ErrUnconfirmed }
 	l.get("/metrics", "app:hunter2", 503)
 
@@ -138,17 +153,17 @@ func TestWrongPasswordsDelayOnlyTheirOwnAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLoginTest(t)
 		accounts := stalledChecks{l.oneUser, make(chan struct{}), new(atomic.Int32)}
-		l.login.Open(accounts)
+		l.open(accounts)
 		for range 2 * checksMax {
 			go l.get("/metrics", "app:wrong", 401)
 		}
 		if synctest.Wait(); accounts.begun.Load() != checksMax/2 {
 			t.Errorf("%d checks for one address, want %d", accounts.begun.Load(), checksMax/2)
 		}
-		r := requestFrom("192.0.2.2:1", "GET", "/metrics")
+		r := requestFrom("127.0.0.2:1", "GET", "/metrics")
 		r.SetBasicAuth("app", "hunter2")
-		if err := l.login.admit(r); err != nil {
-			t.Errorf("login from another address: %v", err)
+		if w := respond(l.gate, r); w.Code != 200 {
+			t.Errorf("login from another address: %d %s", w.Code, w.Body)
 		}
 		l.get("/metrics", "app:hunter2", 200) // a remembered password needs no turn
 		close(accounts.release)
@@ -160,7 +175,7 @@ func TestLoginWithoutATurnIsRetriable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLoginTest(t)
 		accounts := stalledChecks{l.oneUser, make(chan struct{}), new(atomic.Int32)}
-		l.login.Open(accounts)
+		l.open(accounts)
 		for range checksMax / 2 {
 			go l.get("/metrics", "app:wrong", 401)
 		}

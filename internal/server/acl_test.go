@@ -427,7 +427,7 @@ func TestAdminOperationsHaveRules(t *testing.T) {
 		wantDenied(backup)
 		root := &request.Session{Listener: &request.Listener{}, Principal: "User:root"}
 		g.change(&metadata.CreateACLs{ACLs: []acl.ACL{{Resource: acl.Cluster, Pattern: acl.Literal, Principal: acl.Everyone, Host: "*", Operation: acl.All, Permission: acl.Deny}}})
-		if err := errors.Join(g.Server.AuthorizeSuperUser(t.Context(), root, "test"), g.Server.AuthorizeCluster(t.Context(), root, "test", acl.Describe)); err != nil {
+		if err := errors.Join(g.Server.AuthorizeCluster(t.Context(), root, "test", request.SuperUsersOnly), g.Server.AuthorizeCluster(t.Context(), root, "test", acl.Describe)); err != nil {
 			t.Errorf("super user: %v", err)
 		}
 	})

@@ -39,7 +39,7 @@ func (c *connection) login() error {
 	defer c.pending.cancel(nil)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { c.abort(quiet(context.Cause(ctx))) })()
-	err := c.handshakeTLS()
+	err := c.handshakeTLS(ctx)
 	c.pending.spoke.Store(c.tls != nil)
 	switch {
 	case err != nil:
@@ -106,7 +106,10 @@ func (c *connection) authenticate(ctx context.Context, size int) error {
 		return err
 	}
 	exchange := &saslConversation{c: c, raw: handshake.Version == 0}
-	options := sasl.Options{Address: c.session.Address, Renewal: c.sasl.renewing, Tokens: l.Tokens, PrincipalPrefix: l.PrincipalPrefix}
+	options := sasl.Options{
+		Address: c.session.Address, Renewal: c.sasl.renewing,
+		Tokens: l.Tokens, PrincipalPrefix: l.PrincipalPrefix, LocalUsers: l.LocalUsers,
+	}
 	id, last, err := c.server.Logins.Authenticate(ctx, mechanism, options, exchange)
 	if err == nil {
 		err = c.checkSameClient(mechanism, id)
@@ -169,14 +172,12 @@ func (c *connection) beginSession(mechanism string, id sasl.Identity) (time.Dura
 			return 0, err
 		}
 		c.session.Principal = id.Principal
-		c.group.watchUsers()
+		c.session.Groups = id.Groups
 	}
-	c.session.Revoked = id.Revoked
-	// A deletion after the check is one that closeRevoked has yet to see.
-	c.identity.Store(&id)
-	if id.Revoked(c.server.Node.Topics().Users()) {
-		return 0, errUserDeleted
+	if err := c.watchIdentity(id); err != nil {
+		return 0, err
 	}
+
 	now, lifetime := c.server.Now(), c.server.Config.ReauthenticationMax
 	if left := max(id.Expiry.Sub(now), time.Millisecond); !id.Expiry.IsZero() && (lifetime == 0 || left < lifetime) {
 		lifetime = left
@@ -188,13 +189,31 @@ func (c *connection) beginSession(mechanism string, id sasl.Identity) (time.Dura
 	return lifetime, nil
 }
 
-// checkSameClient returns a *sasl.Failure if a re-authentication changes the principal or mechanism.
-func (c *connection) checkSameClient(mechanism string, id sasl.Identity) error {
-	if !c.sasl.renewing || mechanism == c.sasl.mechanism && id.Principal == c.session.Principal {
-		return nil
+// watchIdentity makes the connection close once id is revoked, and fails if it already is.
+func (c *connection) watchIdentity(id sasl.Identity) error {
+	c.group.watchUsers()
+	c.session.Revoked = id.Revoked
+
+	// A change after the check is one that closeRevoked has yet to see.
+	c.identity.Store(&id)
+	if id.Revoked(c.server.Node.Topics().Users()) {
+		return errUserDeleted
 	}
-	const text = "re-authentication must not change the principal or the mechanism"
-	return &sasl.Failure{Reason: errors.New(text), Message: "Authentication failed: " + text}
+	return nil
+}
+
+// checkSameClient returns a *sasl.Failure if a re-authentication changes the principal or mechanism.
+// A change of groups only closes the connection, because clients take a failure as final.
+func (c *connection) checkSameClient(mechanism string, id sasl.Identity) error {
+	switch {
+	case !c.sasl.renewing:
+	case mechanism != c.sasl.mechanism || id.Principal != c.session.Principal:
+		const text = "re-authentication must not change the principal or the mechanism"
+		return &sasl.Failure{Reason: errors.New(text), Message: "Authentication failed: " + text}
+	case id.Groups != c.session.Groups:
+		return errGroupsChanged
+	}
+	return nil
 }
 
 // checkSession is called with the head of each request after a SASL login. It serves a
@@ -245,7 +264,8 @@ var (
 	errEvicted        = &refusal{"evicted", "too many connections have not authenticated"}
 	errLoginProtocol  = &refusal{"protocol", "invalid request during authentication"}
 	errSessionExpired = &refusal{"session_expired", "client did not re-authenticate before its session expired"}
-	errUserDeleted    = &refusal{"user_deleted", "user was deleted"}
+	errUserDeleted    = &refusal{"user_deleted", "user was deleted, or a new user has the name of the token or certificate"}
+	errGroupsChanged  = &refusal{"groups_changed", "the new token has other groups, which need a new connection"}
 )
 
 // loginMetrics counts logins and refusals.
@@ -263,7 +283,7 @@ func newLoginMetrics() loginMetrics {
 	for _, result := range []string{"ok", "failed", "unconfirmed"} {
 		m.results.WithLabelValues(result)
 	}
-	for _, r := range []*refusal{errLoginTimeout, errEvicted, errLoginProtocol, errSessionExpired, errUserDeleted} {
+	for _, r := range []*refusal{errLoginTimeout, errEvicted, errLoginProtocol, errSessionExpired, errUserDeleted, errGroupsChanged} {
 		m.refusals.WithLabelValues(r.label)
 	}
 	return m
@@ -283,7 +303,7 @@ func (c *connection) refuse(err error) error {
 		r, err = errLoginProtocol, fmt.Errorf("%w: %w", errLoginProtocol, err)
 	}
 	c.server.loginMetrics.refusals.WithLabelValues(r.label).Inc()
-	if r != errLoginTimeout && r != errEvicted { // a port scanner or an overload, and no denial
+	if r != errLoginTimeout && r != errEvicted && r != errGroupsChanged { // these deny nothing
 		c.server.RememberFailedLogin(c.session, cmp.Or(c.identity.Load(), new(sasl.Identity)).Principal, "SASL", err.Error())
 	}
 	if suppressed, ok := c.server.loginLog.AllowKey(c.server.Now(), r); ok {

@@ -93,8 +93,7 @@ func (k *ownerCheck) foreign(block uint32) bool {
 		return false
 	}
 
-	client := acl.Client{Principal: k.c.session.Principal, Address: k.c.session.Address}
-	predecessors := k.view.ACLs().Predecessors(client)
+	predecessors := k.view.ACLs().Predecessors(k.c.session.Client())
 	return !slices.ContainsFunc(predecessors, func(p security.Principal) bool { return metadata.OwnerID(p) == owner })
 }
 

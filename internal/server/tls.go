@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/audit"
+	"github.com/oncemq/oncemq/internal/server/sasl"
 	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
@@ -39,7 +41,7 @@ func isTLSHello(length [4]byte) bool { return length[0] == 22 && length[1] == 3 
 
 // handshakeTLS runs the handshake on a TLS listener, and takes the principal from the client's
 // certificate unless the listener has SASL. It has no deadline: abort ends it.
-func (c *connection) handshakeTLS() error {
+func (c *connection) handshakeTLS(ctx context.Context) error {
 	if c.tls == nil {
 		return nil
 	}
@@ -55,11 +57,21 @@ func (c *connection) handshakeTLS() error {
 		return c.handshakeFailure(err)
 	}
 	principal, err := l.PrincipalRules.Principal(l.PrincipalPrefix, subject)
+
+	var id sasl.Identity
+	if err == nil {
+		id, err = c.server.Logins.AdmitSubject(ctx, principal, l.LocalUsers)
+	}
+	if err == nil {
+		err = c.watchIdentity(id)
+	}
 	if err != nil {
-		c.server.Audit(c.session, audit.Event{Kind: audit.Login, Action: "SSL", Result: err.Error()})
+		c.server.Audit(c.session, audit.Event{Kind: audit.Login, Principal: id.Principal, Action: "SSL", Result: err.Error()})
 		return c.handshakeFailure(err)
 	}
+
 	c.session.Principal = principal
+	c.sasl.mechanism = "SSL"
 	c.server.Audit(c.session, audit.Event{Kind: audit.Login, Action: "SSL", Result: audit.OK})
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/security"
 )
 
 const (
@@ -114,8 +115,11 @@ func parsePrincipals(names []string) (principals []string, err error) {
 		if !strings.Contains(principal, ":") {
 			principal = userPrefix + principal
 		}
-		if name, ok := strings.CutPrefix(principal, userPrefix); !ok || name == "" || name != strings.TrimSpace(name) {
-			return nil, fmt.Errorf("invalid principal %q: must be User:NAME, or 'User:*' for everyone", principal)
+
+		kind, name, _ := strings.Cut(principal, ":")
+		known := kind+":" == userPrefix || kind+":" == security.GroupPrefix && name != wildcard
+		if !known || name == "" || name != strings.TrimSpace(name) {
+			return nil, fmt.Errorf("invalid principal %q: must be User:NAME, Group:NAME, or 'User:*' for everyone", principal)
 		}
 		principals = append(principals, principal)
 	}

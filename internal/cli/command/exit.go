@@ -6,6 +6,7 @@ import (
 	"os"
 
 	"github.com/oncemq/oncemq/internal/backup"
+	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/cli/key"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
@@ -46,7 +47,8 @@ func exitCode(err error) int {
 	case errors.Is(err, datadir.ErrCorrupt), errors.Is(err, bootstrap.ErrEmptied), errors.Is(err, node.ErrNoCluster),
 		errors.Is(err, node.ErrRejected), errors.Is(err, backup.ErrCorrupt):
 		return exitCorrupt
-	case errors.Is(err, bootstrap.ErrFounders), errors.Is(err, bootstrap.ErrJoin), errors.Is(err, node.ErrWrongCluster):
+	case errors.Is(err, bootstrap.ErrFounders), errors.Is(err, bootstrap.ErrJoin), errors.Is(err, node.ErrWrongCluster),
+		errors.Is(err, broker.ErrNoSuperUser):
 		return exitUsage
 	default:
 		return exitFailure

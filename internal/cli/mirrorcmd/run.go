@@ -22,7 +22,7 @@ type runOptions struct {
 	source, destination cmdutil.Brokers
 	// copier lacks its connections, logger and clock.
 	copier  mirror.Config
-	metrics metricsflag.Address
+	metrics metricsflag.Endpoint
 	json    bool
 }
 

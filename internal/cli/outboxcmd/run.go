@@ -24,7 +24,7 @@ type runOptions struct {
 	brokers      cmdutil.Brokers
 	pollInterval time.Duration
 	keep         time.Duration
-	metrics      metricsflag.Address
+	metrics      metricsflag.Endpoint
 }
 
 func runCommand() *cobra.Command {

@@ -34,7 +34,9 @@ func listenerFlags(l *broker.ListenerConfig) *pflag.FlagSet {
 	flags.StringVar(&l.OAuth.Audience, "oauth-audience", "", "`AUDIENCE` that a token must include")
 	flags.BoolVar(&l.OAuth.AllowUnverifiedAudience, "oauth-allow-unverified-audience", false, "without --oauth-audience, accept tokens with any audience or none")
 	flags.StringVar(&l.OAuth.SubjectClaim, "oauth-subject-claim", "", "`NAME` of the token's claim that identifies the client (default: sub)")
-	flags.StringVar(&l.PrincipalPrefix, "principal-prefix", "", "`TEXT` that is put before the subjects of certificates and tokens, so that they cannot pose as local users")
+	flags.StringVar(&l.OAuth.GroupsClaim, "oauth-groups-claim", "", "`NAME` of the token's claim that lists the client's groups, which ACLs name as Group:NAME (default: none)")
+	flags.StringVar(&l.PrincipalPrefix, "principal-prefix", "", "`TEXT` that is put before the subjects of certificates and tokens, and before their groups")
+	flags.StringSliceVar(&l.LocalUsers, "principal-local-users", nil, "local users, `NAME[,...]`, as which a certificate or token with the same name may log in; others with a local user's name are rejected")
 	flags.StringVar(&l.PrincipalRules, "principal-mapping-rules", "", "`RULES` that turn a certificate's subject into a user name, as in Kafka's ssl.principal.mapping.rules")
 	return flags
 }

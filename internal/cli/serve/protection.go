@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,11 +10,17 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/oncemq/oncemq/internal/base/secret"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/broker/config"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/cli/metricsflag"
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/certfile"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // protectionOptions holds the flags of serve that secure the peer and HTTP ports, and the audit
@@ -25,6 +32,10 @@ type protectionOptions struct {
 	httpAuth          bool
 	console           broker.ConsoleConfig
 	auditLog          string
+	initialACLMode    acl.Mode
+	// The secrets in these files are stored in metricsToken and console.SignOn.
+	metricsTokenFile, clientSecretFile string
+	metricsToken                       secret.Value
 }
 
 func (o *protectionOptions) addFlags(cmd *cobra.Command) {
@@ -32,11 +43,17 @@ func (o *protectionOptions) addFlags(cmd *cobra.Command) {
 	flags.StringVar(&o.clusterSecretFile, "cluster-secret-file", "", "`FILE` from \"oncemq secret new\", the same on all nodes, which turns on mutual TLS between them; reloaded when it changes")
 	flags.StringVar((*string)(&o.peerTLS), "peer-tls", "", "`MODE` of TLS between nodes: required, off, or optional during a migration (default: required with --cluster-secret-file, else off)")
 	certificateFlags(flags, &o.httpTLS, "http-", "http")
-	flags.BoolVar(&o.httpAuth, "http-auth", false, "require a user's password on --http, except for /livez and /readyz; needs TLS or loopback")
+	flags.BoolVar(&o.httpAuth, "http-auth", false, "require a login on --http, except for /livez and /readyz, even if a Kafka listener needs none; needs TLS or loopback")
+	metricsflag.AddTokenFlag(flags, &o.metricsTokenFile)
+	flags.StringVar(&o.console.SignOn.ID, "oidc-client-id", "", "client `ID` of the console at --oauth-issuer, which turns on single sign-on with OpenID Connect")
+	flags.StringVar(&o.clientSecretFile, "oidc-client-secret-file", "", "`FILE` with the secret of --oidc-client-id, unless that is a public client")
+	flags.StringSliceVar(&o.console.SignOn.Scopes, "oidc-scopes", nil, "`SCOPES` that single sign-on requests besides openid, such as profile,groups,offline_access")
+	flags.StringVar((*string)(&o.initialACLMode), "initial-acl-mode", "", "`MODE` for a cluster that has no ACL mode yet: enforce, audit or off (default: enforce once logins are required)")
 	flags.BoolVar(&o.console.AllowAnonymous, "http-allow-anonymous", false, "open the console and the HTTP API to every client that reaches --http, as User:ANONYMOUS, not only to loopback")
 	flags.StringSliceVar(&o.console.Hosts, "http-hosts", nil, "host names for --http-allow-anonymous and for /metrics on loopback, `NAME[,...]`, besides IP addresses, localhost and the node's own")
 	flags.BoolVar(&o.console.Off, "no-console", false, "serve neither the web console nor the HTTP API on --http")
 	flags.StringVar(&o.auditLog, "audit-log", "", "`FILE` to which logins, denials, administrative changes and reads over HTTP are appended as JSON lines")
+	cmdutil.CompleteWord(cmd, "initial-acl-mode", string(acl.Enforce), string(acl.Audit), string(acl.Off))
 	cmdutil.CompleteWord(cmd, "peer-tls", string(broker.PeerTLSRequired), string(broker.PeerTLSOptional), string(broker.PeerTLSOff))
 }
 
@@ -49,6 +66,7 @@ func (o *serveOptions) applyProtection(cfg *config.Config) (err error) {
 	}{
 		{"cluster-secret-file", &p.clusterSecretFile}, {"http-tls-cert", &p.httpTLS.Cert}, {"http-tls-key", &p.httpTLS.Key}, {"audit-log", &p.auditLog},
 		{"http-tls-cert-password-file", &p.httpTLS.CertPassword.File}, {"http-tls-key-password-file", &p.httpTLS.KeyPassword.File},
+		{metricsflag.TokenFlag, &p.metricsTokenFile}, {"oidc-client-secret-file", &p.clientSecretFile},
 	} {
 		if cfg.IsSet(file.flag) && *file.path == "" { // often an unset shell variable
 			return fmt.Errorf("%s: empty file name", cfg.Source(file.flag))
@@ -74,7 +92,46 @@ func (o *serveOptions) applyProtection(cfg *config.Config) (err error) {
 			return fmt.Errorf("%s: %w", cfg.Source("http-tls-cert"), err)
 		}
 	}
+	return cmp.Or(o.loadHTTPLogins(cfg), o.checkACLMode(cfg))
+}
+
+// loadHTTPLogins reads and validates the metrics token and the client of single sign-on.
+func (o *serveOptions) loadHTTPLogins(cfg *config.Config) (err error) {
+	p := &o.protection
+	if p.metricsToken, err = metricsflag.ReadToken(p.metricsTokenFile); err != nil {
+		return fmt.Errorf("%s: %w", cfg.Source(metricsflag.TokenFlag), err)
+	}
+
+	if p.clientSecretFile != "" {
+		if p.console.SignOn.Secret, err = cmdutil.ReadPasswordFile(p.clientSecretFile); err != nil {
+			return fmt.Errorf("%s: %w", cfg.Source("oidc-client-secret-file"), err)
+		}
+	}
+	if _, err := (broker.Config{Listeners: o.listeners, Console: p.console}).NewSignOn(); err != nil {
+		return fmt.Errorf("%s: %w", cfg.Source("oidc-client-id"), err)
+	}
 	return nil
+}
+
+// checkACLMode also finds a new cluster that would enforce ACLs without a super user. For an existing
+// one, only its metadata can tell.
+func (o *serveOptions) checkACLMode(cfg *config.Config) error {
+	mode := o.protection.initialACLMode
+	if cfg.IsSet("initial-acl-mode") && mode.Check() != nil {
+		return fmt.Errorf("%s: invalid value %.100q: must be enforce, audit or off", cfg.Source("initial-acl-mode"), mode)
+	}
+
+	ports := broker.Config{Listen: o.listen, Listeners: o.listeners, HTTP: o.http, HTTPAuth: o.protection.httpAuth}
+	enforces := mode == acl.Enforce || mode == "" && ports.LoginRule() == broker.RequiredLogins
+	if !enforces || o.firstAdmin.Name != "" || len(o.peers.join) > 0 || !bootstrap.IsEmpty(vfs.OS(), o.data) {
+		return nil
+	}
+
+	static, err := cfg.Settings()
+	if err == nil && settings.Defaults().With(static).SuperUsers == "" {
+		return broker.ErrNoSuperUser
+	}
+	return err
 }
 
 // checkPeerTLS also rejects authenticated clients beside a peer port that is open by oversight,

@@ -341,6 +341,8 @@ func serve(ctx context.Context, process Process, o serveOptions) error {
 		PeerTLS:           o.protection.peerTLS,
 		HTTPTLS:           o.protection.httpTLS,
 		HTTPAuth:          o.protection.httpAuth,
+		MetricsToken:      o.protection.metricsToken,
+		InitialACLMode:    o.protection.initialACLMode,
 		Console:           o.protection.console,
 		AuditLog:          o.protection.auditLog,
 		Settings:          o.settings,

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -139,5 +140,8 @@ func (h *Hub) Method(method uint8) Method { return h.methods[method] }
 // transport has for all calls to that node, so callers must limit their calls in flight, and give ctx a
 // deadline.
 func (h *Hub) CallMethod(ctx context.Context, node int32, method uint8, request []byte) ([]byte, error) {
+	if h.network == nil {
+		return nil, transport.ErrNotConnected
+	}
 	return h.network.Call(ctx, node, method, request)
 }

@@ -91,6 +91,9 @@ func TestACLsMatchModel(t *testing.T) {
 			}
 			var err error
 			if rapid.Bool().Draw(t, "restore") {
+				if s.View().Version() < Version6 && m.mode == "" { // its user may have logged in without ACLs
+					m.mode = acl.Audit
+				}
 				s, err = s.Restored(number(2), number(3), 1)
 			} else {
 				s, err = Parse(s.AppendTo(nil))

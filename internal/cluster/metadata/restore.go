@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
+	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
 // RestoredNode is the only node of a restored cluster.
@@ -70,6 +71,13 @@ func (s *State) Restored(cluster, disk ID, skipBlocks uint32) (*State, error) {
 			b.Topics[i].Settings = withoutEarlierConflictRetention(b.Topics[i].Settings)
 		}
 	}
+
+	// From version 6, requiring logins enforces ACLs. The clients of an earlier cluster may have logged in
+	// without any, and must not be locked out.
+	if s.view.Version() < Version6 && !s.view.HasACLMode() && (s.view.users != nil || len(s.view.owners) > 0) {
+		b.ACLMode = acl.Audit
+	}
+
 	restored, err := b.state()
 	if err != nil {
 		return nil, err

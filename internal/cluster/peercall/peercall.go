@@ -77,6 +77,9 @@ const (
 	// and responses are JSON; see package survey.
 	UnappliedKeys = 32
 	AppliedKeys   = 33
+	// ConsoleSession looks up or ends a console session on the node that has created it. The request and
+	// the response are JSON; see package httpserver.
+	ConsoleSession = 34
 )
 
 // Timeout is the timeout of one call.

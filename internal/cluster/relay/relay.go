@@ -131,7 +131,7 @@ func (r *Relay) ServeCall(ctx context.Context, body []byte) ([]byte, error) {
 		case r.cfg.Self:
 			return r.cfg.Metadata.Serve(ctx, method, request)
 		}
-	case method != peercall.RaftChunk && method != peercall.DeadLetters:
+	case method != peercall.RaftChunk && method != peercall.DeadLetters && method != peercall.ConsoleSession:
 		return nil, fmt.Errorf("%w: method %d is not relayed", peercall.ErrMalformed, method)
 	}
 	return r.cfg.Transport.Call(ctx, target, method, request)

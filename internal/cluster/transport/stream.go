@@ -23,8 +23,8 @@ const (
 	// streamDialsMax limits the concurrent stream handshakes with one peer, so that a burst does
 	// not evict the handshake of a control or data connection there.
 	streamDialsMax = handshakesMax / 16
-	// streamHeadMax limits the head of a stream, in bytes.
-	streamHeadMax = 4 * kib
+	// streamHeadMax limits the head of a stream, in bytes. It has room for a client's user groups.
+	streamHeadMax = 256 * kib
 )
 
 // StreamHandler decides on a stream that a peer has opened with the given head. If it returns nil,
@@ -80,7 +80,7 @@ func (p *peer) reserveStream(direction int) (streamSlot, error) {
 	return streamSlot{ctx: s.ctx, process: attached.process, release: release}, nil
 }
 
-// OpenStream opens a stream to a peer, whose Config.Streams gets head, of at most 4 KiB. The caller
+// OpenStream opens a stream to a peer, whose Config.Streams gets head, of at most 256 KiB. The caller
 // must close the stream. ctx limits only the opening, which takes at most 5 s.
 //
 // OpenStream fails at once with ErrNotConnected, ErrTooLarge or, at 256 open streams, ErrBusy.

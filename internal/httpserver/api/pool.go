@@ -34,7 +34,7 @@ const (
 )
 
 func identityOf(s *request.Session) produce.Identity {
-	return produce.Identity{Principal: string(s.Principal), Address: s.Address, Login: s.Login}
+	return produce.Identity{Principal: string(s.Principal), Groups: string(s.Groups), Address: s.Address, Login: s.Login}
 }
 
 // Owner identifies the callers that have one allowance of each limit.

@@ -103,6 +103,7 @@ func (s troubledSource) respond(request kmsg.Request) kmsg.Response {
 		resp.Resources = []kmsg.DescribeACLsResponseResource{{
 			ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: "old", ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
 			ACLs: []kmsg.DescribeACLsResponseResourceACL{
+				{Principal: "Role:ops", Host: "*", Operation: kmsg.ACLOperationRead, PermissionType: kmsg.ACLPermissionTypeAllow},
 				{Principal: "Group:ops", Host: "*", Operation: kmsg.ACLOperationRead, PermissionType: kmsg.ACLPermissionTypeAllow},
 				{Principal: "User:a", Host: "a/b", Operation: kmsg.ACLOperationRead, PermissionType: kmsg.ACLPermissionTypeAllow},
 			},
@@ -204,7 +205,8 @@ func TestRunReportsProblemsOfOtherBrokers(t *testing.T) {
 		"error groups app OnceMQ does not have the Streams rebalance protocol",
 		"error groups x OnceMQ does not have the group protocol new",
 		"unchecked transactions  the source cannot list transactional IDs",
-		"error acls Group:ops its ACLs would have no effect",
+		"error acls Role:ops its ACLs would have no effect",
+		"action acls Group:ops its ACLs apply only to tokens",
 		"error acls User:a OnceMQ cannot take the ACL",
 		"error quotas  OnceMQ cannot take the quota other_rate of user=<default>",
 	} {

@@ -65,8 +65,10 @@ func (e *examination) judgeACLs(acls []adminapi.ACL) {
 		switch err := access.CheckACL(a); {
 		case err != nil:
 			e.add(Error, a.Principal, "OnceMQ cannot take the ACL %q: %v", a, err)
+		case strings.HasPrefix(a.Principal, "Group:"):
+			e.add(Action, a.Principal, "its ACLs apply only to tokens that name the group: set oauth-groups-claim")
 		case !strings.HasPrefix(a.Principal, "User:"):
-			e.add(Error, a.Principal, "its ACLs would have no effect, because all principals of OnceMQ have the type User")
+			e.add(Error, a.Principal, "its ACLs would have no effect, because the principals of OnceMQ have the type User or Group")
 		case a.Permission == kmsg.ACLPermissionTypeDeny && (a.Operation == kmsg.ACLOperationDescribe || a.Operation == kmsg.ACLOperationAll):
 			e.add(Note, a.Principal, "the source hides %v from this principal, so a check or a copier that runs as it misses that", a.ACLResource)
 		}

@@ -9,6 +9,7 @@
 //     allows DescribeConfigs. A denial implies nothing.
 //  3. The literal name "*" matches every resource of its type, the principal "User:*" every client,
 //     and the host "*" every address.
+//  4. An ACL for a principal "Group:NAME" matches the clients in that user group. Kafka has no groups.
 //
 // Super users and the Mode are the caller's to apply. All numeric values are those of Kafka's
 // protocol, and are stored in the cluster metadata.
@@ -63,6 +64,8 @@ type Client struct {
 	Principal security.Principal `json:"principal"`
 	// Address has no IPv4 mapping. If it is invalid, only the host "*" matches.
 	Address netip.Addr `json:"address"`
+	// Groups hold only while the client's token is valid, so they are never stored.
+	Groups security.Groups `json:"-"`
 }
 
 // ACL is what Kafka calls an ACL binding.

@@ -27,7 +27,7 @@ var hostAddresses = map[string]string{
 }
 
 func appliesTo(a ACL, c Client) bool {
-	return (a.Principal == c.Principal || a.Principal == "User:*") &&
+	return (a.Principal == c.Principal || a.Principal == "User:*" || strings.Contains(string(c.Groups), string(a.Principal)+"\n")) &&
 		(a.Host == "*" || slices.Contains(strings.Fields(hostAddresses[a.Host]), c.Address.String()))
 }
 
@@ -104,7 +104,7 @@ func (m model) checkExplanation(t *rapid.T, s *Set, c Client, op Operation, r Re
 
 func TestSetMatchesModel(t *testing.T) {
 	names := rapid.SampledFrom([]string{"*", "*a", "a", "ab", "abc", "abcde", "abd", "b"})
-	principals := rapid.SampledFrom([]string{"User:a", "User:ab", "User:*", "Group:a"})
+	principals := rapid.SampledFrom([]string{"User:a", "User:ab", "User:*", "Group:a", "Group:ab"})
 	hosts := rapid.OneOf(rapid.Just("*"), rapid.SampledFrom(slices.Sorted(maps.Keys(hostAddresses))))
 	ops := rapid.SampledFrom([]Operation{Write, All, Read, Describe, Delete, Alter, AlterConfigs, DescribeConfigs, TwoPhaseCommit})
 	acls := rapid.Custom(func(t *rapid.T) ACL {
@@ -138,6 +138,7 @@ func TestSetMatchesModel(t *testing.T) {
 		for _, address := range []string{"10.0.0.1", "10.0.0.200", "10.1.0.1", "::1", "fe80::1%eth0", ""} {
 			c := Client{Principal: rapid.SampledFrom([]security.Principal{"User:a", "User:ab", "User:"}).Draw(t, "client")}
 			c.Address, _ = netip.ParseAddr(address)
+			c.Groups, _ = security.NewGroups("", rapid.SliceOf(rapid.SampledFrom([]string{"a", "ab", "*"})).Draw(t, "groups"))
 			for _, name := range []string{"", "*", "a", "ab", "abc", "abcd", "abcdef", "b", "c"} {
 				for op := Read; op < operations; op++ {
 					if got := s.Allowed(c, Topic(name)).Has(op); got != m.allows(c, op, Topic(name)) {
@@ -218,7 +219,7 @@ func populate(shape string) (s *Set, checks []check) {
 		principal, topic, host := shapes[shape](i)
 		s = s.With(ACL{Topic(topic), Literal + PatternType(i%2), security.Principal(principal), host, Write, Allow})
 		address := netip.AddrFrom4([4]byte{10, 0, byte(i / 256), byte(i)})
-		checks = append(checks, check{Client{security.Principal(strings.Clone(principal)), address}, Topic(strings.Clone(topic))})
+		checks = append(checks, check{Client{Principal: security.Principal(strings.Clone(principal)), Address: address}, Topic(strings.Clone(topic))})
 	}
 	return s, checks
 }

@@ -20,10 +20,7 @@ func (s *Set) Explain(c Client, op Operation, r Resource) (e Explanation) {
 		return e
 	}
 	var all grant
-	for _, of := range []*rights{s.principals.get(string(c.Principal)), s.everyone} {
-		if of == nil {
-			continue
-		}
+	for of := range s.of(c) {
 		all = all.plus(of.on(r, Literal, c.Address))
 		names := of.names[r.Type]
 		collect := func(p *patterns, pattern PatternType, h *hosts) {

@@ -1,6 +1,7 @@
 package acl
 
 import (
+	"iter"
 	"net/netip"
 
 	"github.com/oncemq/oncemq/internal/security"
@@ -102,16 +103,37 @@ func (s *Set) Allowed(c Client, r Resource) Operations {
 	if s == nil {
 		return 0
 	}
-	own := s.principals.get(string(c.Principal))
-	return own.on(r, Literal, c.Address).plus(s.everyone.on(r, Literal, c.Address)).allowed()
+	return s.on(c, r, Literal).allowed()
+}
+
+// of yields the rights of each principal that matches a client and has ACLs.
+func (s *Set) of(c Client) iter.Seq[*rights] {
+	return func(yield func(*rights) bool) {
+		if own := s.principals.get(string(c.Principal)); own != nil && !yield(own) {
+			return
+		}
+		for group := range c.Groups.All() {
+			if r := s.principals.get(string(group)); r != nil && !yield(r) {
+				return
+			}
+		}
+		if s.everyone != nil {
+			yield(s.everyone)
+		}
+	}
+}
+
+// on is rights.on for all principals that match a client.
+func (s *Set) on(c Client, res Resource, pattern PatternType) (g grant) {
+	for r := range s.of(c) {
+		g = g.plus(r.on(res, pattern, c.Address))
+	}
+	return g
 }
 
 // on returns the ACLs that apply to a resource. For Prefixed it returns those that apply to every
-// resource whose name starts with that of res. r may be nil.
+// resource whose name starts with that of res.
 func (r *rights) on(res Resource, pattern PatternType, from netip.Addr) (g grant) {
-	if r == nil {
-		return g
-	}
 	names := r.names[res.Type]
 	if r.wildcards&(1<<res.Type) != 0 {
 		g = names.get(Wildcard).literal.at(from)
@@ -126,12 +148,12 @@ func (r *rights) on(res Resource, pattern PatternType, from netip.Addr) (g grant
 
 // AllowsAny reports whether some ACL allows op to the client on resources of the type, and no single
 // ACL denies it on all of those (KIP-679). Implied operations do not count. At worst it reads all
-// ACLs of the client and of Everyone.
+// ACLs that match the client.
 func (s *Set) AllowsAny(c Client, op Operation, t ResourceType) bool {
 	if s == nil {
 		return false
 	}
-	own, named := s.principals.get(string(c.Principal)), op.bit()|All.bit()
+	named := op.bit() | All.bit()
 	effective := func(h *hosts, pattern PatternType, name string) bool {
 		if h.at(c.Address).allow&named == 0 {
 			return false
@@ -139,15 +161,18 @@ func (s *Set) AllowsAny(c Client, op Operation, t ResourceType) bool {
 		if pattern == Literal && name == Wildcard {
 			pattern, name = Prefixed, ""
 		}
-		r := Resource{t, name}
-		return own.on(r, pattern, c.Address).plus(s.everyone.on(r, pattern, c.Address)).deny&named == 0
+		return s.on(c, Resource{t, name}, pattern).deny&named == 0
 	}
-	found := func(r *rights) bool {
-		return r != nil && !r.names[t].each(func(p *patterns) bool {
-			return !effective(&p.literal, Literal, p.name) && !effective(&p.prefixed, Prefixed, p.name)
-		})
+	ineffective := func(p *patterns) bool {
+		return !effective(&p.literal, Literal, p.name) && !effective(&p.prefixed, Prefixed, p.name)
 	}
-	return found(own) || found(s.everyone)
+
+	for r := range s.of(c) {
+		if !r.names[t].each(ineffective) {
+			return true
+		}
+	}
+	return false
 }
 
 // Predecessors returns the principals whose producer IDs a client may use. The client needs

@@ -45,11 +45,21 @@ func newSource(cfg Config) (source, error) {
 	if u.User != nil {
 		return source{}, errors.New("invalid JWKS location: must not contain a user or password")
 	}
+	client, err := newHTTPClient(cfg)
+	if err != nil {
+		return source{}, err
+	}
+	open := func(ctx context.Context) (io.ReadCloser, error) { return get(ctx, client, location) }
+	return source{name: "https://" + u.Host + u.EscapedPath(), open: open}, nil
+}
+
+// newHTTPClient returns a client for the issuer's servers.
+func newHTTPClient(cfg Config) (*http.Client, error) {
 	roots, err := readRoots(cfg)
 	if err != nil {
-		return source{}, fmt.Errorf("read the CA file for the JWKS: %w", err)
+		return nil, fmt.Errorf("read the CA file for the JWKS: %w", err)
 	}
-	client := &http.Client{
+	return &http.Client{
 		Transport: &http.Transport{
 			Proxy:                  http.ProxyFromEnvironment,
 			TLSClientConfig:        &tls.Config{RootCAs: roots},
@@ -57,9 +67,7 @@ func newSource(cfg Config) (source, error) {
 			MaxResponseHeaderBytes: headerBytesMax,
 		},
 		CheckRedirect: checkRedirect,
-	}
-	open := func(ctx context.Context) (io.ReadCloser, error) { return get(ctx, client, location) }
-	return source{name: "https://" + u.Host + u.EscapedPath(), open: open}, nil
+	}, nil
 }
 
 // fileSource hides what would be secret in a URL, because path may be one that lacks its scheme.

@@ -1,5 +1,5 @@
 // Package oauth validates the JSON Web Tokens (JWT) of OAUTHBEARER logins against their issuer's
-// JSON Web Key Set (JWKS).
+// JSON Web Key Set (JWKS). Its SignOn logs people in at the same issuer with OpenID Connect.
 //
 // One goroutine fetches the key set, and a token with a known key never waits for it. A failed
 // fetch leaves the previous keys in use.
@@ -51,6 +51,9 @@ var (
 	ErrExpired     = errors.New("token has expired")
 	ErrNotYetValid = errors.New("token is not valid yet")
 	ErrSubject     = errors.New("token's subject is missing, longer than 255 bytes or not printable text")
+	ErrGroups      = errors.New("token's groups are neither a string nor a list of strings")
+	// ErrGroupsLeftOut is for what OpenID Connect calls a distributed claim.
+	ErrGroupsLeftOut = errors.New("the issuer has left the groups out of the token, usually because they are too many")
 )
 
 // Config says which tokens are valid.
@@ -67,6 +70,8 @@ type Config struct {
 	AllowUnverifiedAudience bool
 	// SubjectClaim names the claim that identifies the client. Default "sub".
 	SubjectClaim string
+	// GroupsClaim, if set, names the claim that lists the client's groups.
+	GroupsClaim string
 	// Logger gets a line when the keys change, are skipped or cannot be fetched. Nil discards them.
 	Logger *slog.Logger
 	// Now is the wall clock. Nil means the system's.
@@ -76,6 +81,7 @@ type Config struct {
 // Identity is what a valid token proves.
 type Identity struct {
 	Subject string
+	Groups  []string
 	Expiry  time.Time
 }
 
@@ -112,15 +118,7 @@ func unstarted(ctx context.Context, cfg Config) (*Validator, error) {
 	case cfg.Audience == "" && !cfg.AllowUnverifiedAudience:
 		return nil, errors.New("the token audience is required")
 	}
-	if cfg.SubjectClaim == "" {
-		cfg.SubjectClaim = "sub"
-	}
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
-	if cfg.Now == nil {
-		cfg.Now = time.Now //nolint:forbidigo // the default of the injected clock
-	}
+	cfg = cfg.withDefaults()
 	src, err := newSource(cfg)
 	if err != nil {
 		return nil, err
@@ -132,6 +130,26 @@ func unstarted(ctx context.Context, cfg Config) (*Validator, error) {
 		}
 	}
 	return &Validator{config: cfg, keys: keys}, nil
+}
+
+func (cfg Config) withDefaults() Config {
+	if cfg.SubjectClaim == "" {
+		cfg.SubjectClaim = "sub"
+	}
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
+	if cfg.Now == nil {
+		cfg.Now = time.Now //nolint:forbidigo // the default of the injected clock
+	}
+	return cfg
+}
+
+// IsIssuerOf reports whether a token claims to come from the Validator's issuer. It verifies nothing.
+func (v *Validator) IsIssuerOf(token string) bool {
+	var claims jwt.Claims
+	parsed, err := jwt.ParseSigned(token, algorithms)
+	return err == nil && parsed.UnsafeClaimsWithoutVerification(&claims) == nil && claims.Issuer == v.config.Issuer
 }
 
 // Close stops the refreshes. The keys stay in use.
@@ -183,7 +201,6 @@ func (v *Validator) checkClaims(token *jwt.JSONWebToken) (Identity, error) {
 	if token.UnsafeClaimsWithoutVerification(&claims, &all) != nil {
 		return Identity{}, ErrMalformed
 	}
-	subject, _ := all[v.config.SubjectClaim].(string)
 	switch now := v.config.Now(); {
 	case claims.Issuer != v.config.Issuer:
 		return Identity{}, ErrIssuer
@@ -195,10 +212,39 @@ func (v *Validator) checkClaims(token *jwt.JSONWebToken) (Identity, error) {
 		return Identity{}, ErrExpired
 	case claims.NotBefore != nil && now.Add(clockSkew).Before(claims.NotBefore.Time()):
 		return Identity{}, ErrNotYetValid
-	case !validSubject(subject):
+	}
+	return v.config.identity(all, claims.Expiry.Time())
+}
+
+// identity returns the client that the claims of a valid token describe.
+func (cfg Config) identity(claims map[string]any, expiry time.Time) (Identity, error) {
+	subject, _ := claims[cfg.SubjectClaim].(string)
+	if !validSubject(subject) {
 		return Identity{}, ErrSubject
 	}
-	return Identity{Subject: subject, Expiry: claims.Expiry.Time()}, nil
+
+	id := Identity{Subject: subject, Expiry: expiry}
+	claim := claims[cfg.GroupsClaim]
+	if elsewhere, _ := claims["_claim_names"].(map[string]any); elsewhere[cfg.GroupsClaim] != nil {
+		return Identity{}, ErrGroupsLeftOut // an ACL may deny something to one of them
+	}
+	if cfg.GroupsClaim == "" || claim == nil {
+		return id, nil
+	}
+
+	// Some providers write a list with one group as a string.
+	groups, isList := claim.([]any)
+	if !isList {
+		groups = []any{claim}
+	}
+	for _, group := range groups {
+		name, ok := group.(string)
+		if !ok {
+			return Identity{}, ErrGroups
+		}
+		id.Groups = append(id.Groups, name)
+	}
+	return id, nil
 }
 
 // validSubject also rejects the replacement character, to which JSON decoding maps all invalid

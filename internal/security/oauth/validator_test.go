@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"reflect"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -103,7 +104,7 @@ func TestValidate(t *testing.T) {
 		if c.want == nil {
 			want = oauth.Identity{Subject: "app", Expiry: expiry}
 		}
-		if got, err := v.Validate(t.Context(), c.token); err != c.want || got != want {
+		if got, err := v.Validate(t.Context(), c.token); err != c.want || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: Validate = %v, %v; want %v, %v", name, got, err, want, c.want)
 		}
 	}

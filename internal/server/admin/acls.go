@@ -255,6 +255,11 @@ func (m aclModes) set(ctx context.Context, a adminapi.ACLModeArguments) (adminap
 	}
 	if g := m.c.Guard(ctx); !slices.Contains(m.c.Env.Config.SuperUsers, m.c.Session.Principal) {
 		command.Caller = new(g.Client())
+
+		// The command has no user groups, so the rights of those are checked here.
+		if who := g.Client(); who.Groups != "" && g.View.ACLs().Allowed(who, acl.Cluster).Has(acl.Alter) {
+			command.Caller = nil
+		}
 	}
 	if err := m.c.Env.Node.Execute(ctx, command); err != nil {
 		return adminapi.ACLMode{}, err

@@ -76,10 +76,13 @@ func (e *configEdit) requireCopyOwnerWrites(h *Handler, guard *request.Guard, to
 
 // requireWrite rejects the change of a config unless the client may write the topic, if there is one.
 func (e *configEdit) requireWrite(guard *request.Guard, name, topic string) {
-	switch {
-	case topic == "" || e.code != errcode.None || guard.Authorize(acl.Write, acl.Topic(topic)):
-	case guard.Unconfirmed:
+	switch owner := guard.AsOwner(); {
+	case topic == "" || e.code != errcode.None || owner.Authorize(acl.Write, acl.Topic(topic)):
+	case owner.Unconfirmed:
 		e.reject(errcode.RequestTimedOut, errors.New(msgUnconfirmed))
+	case guard.Allows(acl.Write, acl.Topic(topic)):
+		e.reject(errcode.TopicAuthorizationFailed, fmt.Errorf("not authorized: %s needs WRITE on topic %s "+
+			"for the user itself, because dead letters are written without the rights of its groups", name, topic))
 	default:
 		e.reject(errcode.TopicAuthorizationFailed, fmt.Errorf("not authorized: %s needs WRITE on topic %s", name, topic))
 	}
@@ -94,7 +97,7 @@ func (e *configEdit) takesOver(h *Handler, guard *request.Guard, name, topic str
 	}
 
 	owner, owned := h.OwnerGuard(guard.Ctx, e.view.GroupSettings(e.target.group), name)
-	return owned && !owner.Allows(acl.Write, acl.Topic(topic)) && guard.Allows(acl.Write, acl.Topic(topic))
+	return owned && !owner.Allows(acl.Write, acl.Topic(topic)) && guard.AsOwner().Allows(acl.Write, acl.Topic(topic))
 }
 
 // setOwner makes the client the owner of a config that the change sets, unless it needs no ACLs.

@@ -138,9 +138,7 @@ func (g *Guard) refresh() bool {
 func (g *Guard) mode() acl.Mode { return g.View.ACLMode() }
 
 // Client returns who sends the request.
-func (g *Guard) Client() acl.Client {
-	return acl.Client{Principal: g.access.Session.Principal, Address: g.access.Session.Address}
-}
+func (g *Guard) Client() acl.Client { return g.access.Session.Client() }
 
 // SuperUser reports whether the client is the first admin, or in this node's super.users.
 func (g *Guard) SuperUser() bool {
@@ -332,7 +330,7 @@ func (g *Guard) Operations(r acl.Resource) int32 {
 	return int32(ops)
 }
 
-// Errors of AuthorizeCluster, AuthorizeSuperUser and AuthorizeDeadLetters.
+// Errors of AuthorizeCluster and AuthorizeDeadLetters.
 var (
 	ErrDenied = errors.New("not authorized")
 	// ErrUnconfirmed means that the node's ACLs deny the operation but may be stale.
@@ -350,9 +348,4 @@ func (e *Env) AuthorizeCluster(ctx context.Context, s *Session, action string, o
 	default:
 		return ErrDenied
 	}
-}
-
-// AuthorizeSuperUser is like AuthorizeCluster for what only super users may do.
-func (e *Env) AuthorizeSuperUser(ctx context.Context, s *Session, action string) error {
-	return e.AuthorizeCluster(ctx, s, action, SuperUsersOnly)
 }

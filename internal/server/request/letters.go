@@ -36,6 +36,15 @@ func Owner(stored metadata.Settings, setting string) (_ acl.Client, owned bool) 
 	return acl.ParseOwnerNote(stored[setting], stored[OwnerNoteName(setting)])
 }
 
+// AsOwner returns a guard with the rights that g's client would have as an owner. Those of its user
+// groups are not among them, because the broker cannot tell later whether it is still a member.
+func (g *Guard) AsOwner() *Guard {
+	owner := *g
+	s := g.access.Session
+	owner.access.Session = &Session{Listener: s.Listener, Principal: s.Principal, Address: s.Address, Revoked: s.Revoked}
+	return &owner
+}
+
 // OwnerGuard returns a guard for the owner of one of a group's stored settings, if that has an owner.
 func (e *Env) OwnerGuard(ctx context.Context, stored metadata.Settings, setting string) (_ Guard, owned bool) {
 	owner, owned := Owner(stored, setting)

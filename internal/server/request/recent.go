@@ -34,7 +34,7 @@ type attempt struct {
 }
 
 func newAttempt(s *Session, action string, reason adminapi.DenialReason) attempt {
-	return attempt{who: acl.Client{Principal: s.Principal, Address: s.Address}, listener: s.Listener.Name, action: action, reason: reason}
+	return attempt{who: s.Client(), listener: s.Listener.Name, action: action, reason: reason}
 }
 
 // rememberDenial adds a denial to the recent ones. A request adds just enough to exceed its client's
@@ -135,7 +135,8 @@ func (a *attempt) describe() adminapi.Attempt {
 
 // explain fills in why the ACLs deny an attempt now. It asks the code that decides requests.
 func (e *Env) explain(a *attempt, d *adminapi.Denial) {
-	g := Guard{env: e, View: e.Node.Topics(), access: Access{Session: &Session{Principal: a.who.Principal, Address: a.who.Address}}}
+	session := &Session{Principal: a.who.Principal, Groups: a.who.Groups, Address: a.who.Address}
+	g := Guard{env: e, View: e.Node.Topics(), access: Access{Session: session}}
 	n := &a.need
 	switch {
 	case g.met(n):

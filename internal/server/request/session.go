@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/security/oauth"
 )
@@ -28,9 +29,10 @@ type Listener struct {
 	SASL []string
 	// Tokens is set if SASL has OAUTHBEARER.
 	Tokens *oauth.Validator
-	// PrincipalPrefix is put before the subjects of tokens and certificates, so that they cannot
-	// pose as local users.
+	// PrincipalPrefix is put before the subjects of tokens and certificates.
 	PrincipalPrefix string
+	// LocalUsers are the local users whose names a token or certificate may have.
+	LocalUsers []string
 	// PrincipalRules map the subjects of certificates.
 	PrincipalRules security.MappingRules
 }
@@ -41,13 +43,15 @@ type Session struct {
 	Listener *Listener
 	// Principal is empty until a client of a SASL listener has authenticated.
 	Principal security.Principal
+	// Groups are those of the client's token.
+	Groups security.Groups
 	// Address is the client's IP address, without an IPv4 mapping. It is invalid if the connection
 	// is not TCP.
 	Address netip.Addr
 	// Login is the ID of the user that has logged in on the HTTP port, and zero for other sessions.
 	Login metadata.ID
-	// Revoked reports whether the user of the latest login is deleted. It is nil without a login,
-	// and only handlers may read it.
+	// Revoked is sasl.Identity.Revoked of the latest login. It is nil without a login, and only
+	// handlers may read it.
 	Revoked func(*metadata.Users) bool
 	// Expiry is when the client must have re-authenticated, or zero. Only handlers may read it.
 	Expiry time.Time
@@ -70,6 +74,11 @@ func NewSession(l *Listener, remote net.Addr) *Session {
 		s.Address = tcp.AddrPort().Addr().Unmap()
 	}
 	return s
+}
+
+// Client returns the session as ACLs see it.
+func (s *Session) Client() acl.Client {
+	return acl.Client{Principal: s.Principal, Address: s.Address, Groups: s.Groups}
 }
 
 // Audit records an event of a session, whose listener and address it fills in, and its principal

@@ -2,12 +2,10 @@ package sasl
 
 import (
 	"errors"
-	"fmt"
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/security"
-	"github.com/oncemq/oncemq/internal/security/oauth"
 	"github.com/oncemq/oncemq/internal/security/scram"
 )
 
@@ -26,30 +24,22 @@ func (l *login) oauthBearer(o Options) error {
 	if err != nil {
 		return l.malformed(err)
 	}
-	valid, err := o.Tokens.Validate(l.ctx, token.Reveal())
-	switch {
-	case l.ctx.Err() != nil:
-		return l.ctx.Err()
-	case errors.Is(err, oauth.ErrNoKeys):
+
+	l.identity, err = l.CheckToken(l.ctx, token, o)
+	if err != nil {
 		l.awaitDelay()
-		return fmt.Errorf("%w: %w", ErrUnconfirmed, err)
-	case err != nil:
+	}
+
+	switch subject := strings.TrimPrefix(string(l.identity.Principal), security.UserPrefix+o.PrincipalPrefix); {
+	case errors.Is(err, ErrFailed):
 		// The client acknowledges the challenge and then gets the failure. Some hang up instead.
-		l.awaitDelay()
 		if l.conversation.Send([]byte(invalidToken)) == nil {
 			_, _ = l.conversation.Receive()
 		}
-		return &Failure{Reason: err, Message: "Authentication failed: " + err.Error()}
-	}
-	name := o.PrincipalPrefix + valid.Subject
-	if err := security.CheckUserName(name); err != nil {
-		return l.malformed(fmt.Errorf("token's subject: %w", err))
-	}
-	l.identity = Identity{Principal: security.User(name), Expiry: valid.Expiry}
-	if authorization != "" && authorization != valid.Subject {
+	case err == nil && authorization != "" && authorization != subject:
 		return l.malformed(scram.ErrAuthorization)
 	}
-	return nil
+	return err
 }
 
 // parseBearer returns the authorization ID, which may be empty, and the token of a client's first

@@ -72,10 +72,14 @@ func (f *Failure) Unwrap() error { return ErrFailed }
 type Identity struct {
 	// Principal is empty if a failed login named no valid one.
 	Principal security.Principal
+	// Groups come from a token.
+	Groups security.Groups
 	// Expiry is the end of a token's validity. It is zero for a password.
 	Expiry time.Time
 
-	user *metadata.User // nil for a token
+	user *metadata.User // nil for a token or certificate
+	// external means a token or certificate that may not have the name of a local user.
+	external bool
 }
 
 // UserIdentity returns the identity of a client that has logged in elsewhere as the user with the
@@ -88,8 +92,12 @@ func UserIdentity(p security.Principal, user metadata.ID) (Identity, bool) {
 	return Identity{Principal: p, user: &metadata.User{Name: name, ID: user}}, true
 }
 
-// Revoked reports whether the client logged in as a user that has been deleted since.
+// Revoked reports whether the client logged in as a user that has been deleted since, or with a
+// token or certificate whose name now belongs to a local user.
 func (id *Identity) Revoked(users *metadata.Users) bool {
+	if id.external {
+		return users.ByName(strings.TrimPrefix(string(id.Principal), security.UserPrefix)) != nil
+	}
 	if id.user == nil {
 		return false
 	}
@@ -130,8 +138,10 @@ type Options struct {
 	Renewal bool
 	// Tokens is required for OAUTHBEARER.
 	Tokens *oauth.Validator
-	// PrincipalPrefix is put before the subject of a token.
+	// PrincipalPrefix is put before the subject and the groups of a token.
 	PrincipalPrefix string
+	// LocalUsers are the local users whose names a token may have.
+	LocalUsers []string
 }
 
 // Authenticate runs a supported mechanism up to the server's last message, which it returns. Its
@@ -194,5 +204,6 @@ func (l *login) awaitDelay() {
 
 // malformed is fail for a reason that the client may see.
 func (l *login) malformed(reason error) error {
-	return l.fail(reason, "Authentication failed: "+reason.Error())
+	l.awaitDelay()
+	return rejected(reason)
 }

@@ -82,7 +82,7 @@ func TestOAuthBearer(t *testing.T) {
 			"valid":            {prefix: "", message: bearer(franz.Auth{Token: token}), want: "User:app", challenged: false},
 			"with extensions":  {prefix: "sso-", message: bearer(franz.Auth{Zid: "app", Token: token, Extensions: map[string]string{"traceId": "1 2"}}), want: "User:sso-app", challenged: false},
 			"other identity":   {prefix: "", message: bearer(franz.Auth{Zid: "admin", Token: token}), want: "authorization ID", challenged: false},
-			"reserved subject": {prefix: "", message: bearer(franz.Auth{Token: issuer.Token("ANONYMOUS", expiry)}), want: "reserved", challenged: false},
+			"reserved subject": {prefix: "", message: bearer(franz.Auth{Token: issuer.Token("ANONYMOUS", expiry)}), want: "reserved", challenged: true},
 			"malformed":        {prefix: "", message: token, want: "malformed", challenged: false},
 			"expired":          {prefix: "", message: bearer(franz.Auth{Token: issuer.Token("app", time.Now().Add(-time.Second))}), want: "expired", challenged: true},
 			"forged":           {prefix: "", message: bearer(franz.Auth{Token: token[:len(token)-12] + "AAAAAAAAAAAA"}), want: "signature", challenged: true},

@@ -46,7 +46,9 @@ func NewWriter(batching func(topic string) Batching, now func() time.Time) *Writ
 type Identity struct {
 	// Principal owns the producer IDs that the caller uses.
 	Principal string
-	Address   netip.Addr
+	// Groups are the principals of the caller's user groups.
+	Groups  string
+	Address netip.Addr
 	// Login differs for a user that was deleted and created again.
 	Login [16]byte
 }
