@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -54,7 +55,7 @@ func (c *Client) ConflictsOrYield(ctx context.Context, a adminapi.ConflictsArgum
 	if unknownTopic != nil {
 		return page, unknownTopic
 	}
-	return page, err
+	return page, AboutTopic(err, kmsg.ACLOperationRead, a.Topic)
 }
 
 // ErrNoConflict means that a topic has no conflict at a position.

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/base/delay"
 )
@@ -32,13 +33,15 @@ func (s GroupSet) filter(keep func(name string) bool) GroupSet {
 
 // AskCoordinators is AskInPages for a GroupSet. The client routes the requests. Names whose
 // coordinator was not reached are asked for again: for Timeouts.Coordinator after the last page,
-// and at most until Timeouts.Request has passed since the first.
+// and at most until Timeouts.Request has passed since the first. The requests need op on the names.
 //
 // franz-go does not retry the coordinator lookup of a sharded request. That lookup fails while the
 // cluster's first one creates the coordinators' topic, and whenever it goes to a node that is down.
 // A caller that repeats all its requests is not safe from the second case: the client takes the
 // nodes in turn, so the lookup can go to the same node in every round.
-func AskCoordinators[V any](ctx context.Context, c *Client, set GroupSet, ask func(ctx context.Context, page []string) (Results[string, V], error)) Results[string, V] {
+func AskCoordinators[V any](ctx context.Context, c *Client, op kmsg.ACLOperation, set GroupSet,
+	ask func(ctx context.Context, page []string) (Results[string, V], error),
+) Results[string, V] {
 	pages := Paging{100, ShortPageBytes, c.Timeouts.Request} // a group can have thousands of members and offsets
 
 	return AskNodes(set, func(_ int32, names []string) Results[string, V] {
@@ -53,7 +56,7 @@ func AskCoordinators[V any](ctx context.Context, c *Client, set GroupSet, ask fu
 		for {
 			names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !unreached(got[name].Err) })
 			if len(names) == 0 || !delay.Sleep(waits, RetryInterval) {
-				return nameDenials(got, kerr.GroupAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed)
+				return nameDenials(got, op, kmsg.ACLResourceTypeGroup, kmsg.ACLResourceTypeTransactionalId)
 			}
 
 			for name, r := range AskInPages(attempts, pages, names, NameBytes, ask) {

@@ -78,7 +78,7 @@ func TestOnlyNamesWithoutAResponseAreRetried(t *testing.T) {
 		c := &adminclient.Client{Timeouts: adminclient.Timeouts{Request: time.Minute}}
 		set := adminclient.GroupSet{adminclient.AnyCoordinator: {"served", "rejected", "moved", "down"}}
 
-		got := adminclient.AskCoordinators(t.Context(), c, set, func(_ context.Context, page []string) (results, error) {
+		got := adminclient.AskCoordinators(t.Context(), c, kmsg.ACLOperationDescribe, set, func(_ context.Context, page []string) (results, error) {
 			pages = append(pages, page)
 			if len(pages) > 1 {
 				return results{"moved": {Value: 2}, "down": {Value: 2}}, nil
@@ -145,7 +145,7 @@ func TestRetriesOfACoordinatorAreLimited(t *testing.T) {
 
 				start := time.Now()
 				c := &adminclient.Client{Timeouts: adminclient.Timeouts{Request: time.Minute, Coordinator: limit}}
-				err := adminclient.AskCoordinators(t.Context(), c, set, ask)["0"].Err
+				err := adminclient.AskCoordinators(t.Context(), c, kmsg.ACLOperationDescribe, set, ask)["0"].Err
 				if took := time.Since(start); !errors.Is(err, test.want) || took != test.wantTime {
 					t.Errorf("result = %v after %v, want %v after %v", err, took, test.want, test.wantTime)
 				}

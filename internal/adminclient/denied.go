@@ -4,70 +4,132 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
-// deniedError adds the name of its resource to a denial, whose code has only the resource's type. A
-// command with several topics or groups needs that name for its advice.
-type deniedError struct {
-	error
-	code *kerr.Error
-	name string
+// DeniedError names the right that a denied request needs. Kafka's code has only the type of the
+// resource, so whoever sends a request adds the rest with AboutTopic or its like.
+type DeniedError struct {
+	Operation kmsg.ACLOperation
+	Type      kmsg.ACLResourceType
+	Name      string // empty for the cluster
+
+	cause error // has Kafka's code
 }
 
-func (e deniedError) Unwrap() error { return e.error }
+func (e *DeniedError) Error() string {
+	switch {
+	case e.Type == kmsg.ACLResourceTypeTopic && e.Name == ConflictsTopic:
+		return adminapi.NeedsSuperUser
+	case e.Type == kmsg.ACLResourceTypeCluster:
+		return adminapi.Needs(e.Operation, e.Type)
+	}
+	return fmt.Sprintf("%s %.250q", adminapi.Needs(e.Operation, e.Type), e.Name)
+}
 
-// nameDenied returns err, with the name added if it has that code.
-func nameDenied(err error, code *kerr.Error, name string) error {
-	if _, unsent := errors.AsType[unsentError](err); unsent || !errors.Is(err, code) {
+func (e *DeniedError) Unwrap() error { return e.cause }
+
+// denialCodes has Kafka's error for each type of resource.
+var denialCodes = map[kmsg.ACLResourceType]*kerr.Error{
+	kmsg.ACLResourceTypeTopic:           kerr.TopicAuthorizationFailed,
+	kmsg.ACLResourceTypeGroup:           kerr.GroupAuthorizationFailed,
+	kmsg.ACLResourceTypeCluster:         kerr.ClusterAuthorizationFailed,
+	kmsg.ACLResourceTypeTransactionalId: kerr.TransactionalIDAuthorizationFailed,
+}
+
+// Denied returns the error for a right that is known to be missing.
+func Denied(op kmsg.ACLOperation, of kmsg.ACLResourceType, name string) error {
+	return about(denialCodes[of], op, of, name)
+}
+
+// about returns err, or a DeniedError if err denies a resource of that type and names no right yet.
+func about(err error, op kmsg.ACLOperation, of kmsg.ACLResourceType, name string) error {
+	if _, unsent := errors.AsType[unsentError](err); unsent {
 		return err
 	}
 
-	// A later Simplify would drop whatever wraps the error of a sharded request.
-	return deniedError{error: Simplify(err), code: code, name: name}
+	// The error of a sharded request wraps nothing.
+	cause := Simplify(err)
+	if _, named := errors.AsType[*DeniedError](cause); named || !errors.Is(cause, denialCodes[of]) {
+		return err
+	}
+	return &DeniedError{Operation: op, Type: of, Name: name, cause: cause}
 }
 
-// AboutTopic returns err, the result for one topic. DeniedNames then finds the topic if it is denied.
-func AboutTopic(topic string, err error) error {
-	return nameDenied(err, kerr.TopicAuthorizationFailed, topic)
+// AboutTopic returns the result of a request that needs op on a topic: err, or a DeniedError in place
+// of a topic's denial.
+func AboutTopic(err error, op kmsg.ACLOperation, topic string) error {
+	return about(err, op, kmsg.ACLResourceTypeTopic, topic)
 }
 
-// DeniedNames returns the sorted names of the resources that err is known to deny with a code.
-func DeniedNames(err error, code *kerr.Error) (names []string) {
+// AboutGroup is AboutTopic for a group.
+func AboutGroup(err error, op kmsg.ACLOperation, group string) error {
+	return about(err, op, kmsg.ACLResourceTypeGroup, group)
+}
+
+// AboutCluster is AboutTopic for the cluster.
+func AboutCluster(err error, op kmsg.ACLOperation) error {
+	return about(err, op, kmsg.ACLResourceTypeCluster, "")
+}
+
+// Denials returns the DeniedErrors in err, which may join several errors.
+func Denials(err error) (list []*DeniedError) {
 	switch e := err.(type) {
-	case deniedError:
-		if e.code == code {
-			names = []string{e.name}
-		}
+	case *DeniedError:
+		return []*DeniedError{e}
 	case interface{ Unwrap() error }:
-		names = DeniedNames(e.Unwrap(), code)
+		return Denials(e.Unwrap())
 	case interface{ Unwrap() []error }:
 		for _, inner := range e.Unwrap() {
-			names = append(names, DeniedNames(inner, code)...)
+			list = append(list, Denials(inner)...)
 		}
 	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	return list
 }
 
-// nameDenials adds its key to each result that has one of the codes, and returns rs.
-func nameDenials[V any](rs Results[string, V], codes ...*kerr.Error) Results[string, V] {
+// nameDenials names op on its key in each result that denies one of the types, and returns rs.
+func nameDenials[V any](rs Results[string, V], op kmsg.ACLOperation, types ...kmsg.ACLResourceType) Results[string, V] {
 	for name, r := range rs {
-		for _, code := range codes {
-			r.Err = nameDenied(r.Err, code, name)
+		for _, of := range types {
+			r.Err = about(r.Err, op, of, name)
 		}
 		rs[name] = r
 	}
 	return rs
 }
 
-// AskAboutTopics is AskInPages for topics. Some of kadm's reading requests fail as a whole if one of
-// their topics is denied, without saying which. Such a page is halved until that topic is alone.
-func AskAboutTopics[V any](ctx context.Context, p Paging, topics []string,
+// NameDenials completes the results of a request that needs op on the partitions' topics, and
+// returns rs.
+func NameDenials[V any](rs Results[TopicPartition, V], op kmsg.ACLOperation) Results[TopicPartition, V] {
+	for at, r := range rs {
+		r.Err = AboutTopic(r.Err, op, at.Topic)
+		rs[at] = r
+	}
+	return rs
+}
+
+// nameGroupDenials is NameDenials for a change to a group's offsets, which needs op on the group and
+// READ on the topics.
+func nameGroupDenials(rs Results[TopicPartition, struct{}], op kmsg.ACLOperation, group string) Results[TopicPartition, struct{}] {
+	for at, r := range rs {
+		r.Err = AboutGroup(r.Err, op, group)
+		rs[at] = r
+	}
+	return NameDenials(rs, kmsg.ACLOperationRead)
+}
+
+// AskAboutTopics is AskInPages for requests that need op on topics. Some of kadm's reading requests
+// fail as a whole if one of their topics is denied, without saying which. Such a page is halved until
+// that topic is alone.
+func AskAboutTopics[V any](ctx context.Context, p Paging, op kmsg.ACLOperation, topics []string,
 	ask func(ctx context.Context, page []string) (Results[string, V], error),
 ) Results[string, V] {
 	var isolate func(context.Context, []string) (Results[string, V], error)
@@ -88,5 +150,5 @@ func AskAboutTopics[V any](ctx context.Context, p Paging, topics []string,
 		}
 		return all, failure
 	}
-	return nameDenials(AskInPages(ctx, p, topics, NameBytes, isolate), kerr.TopicAuthorizationFailed)
+	return nameDenials(AskInPages(ctx, p, topics, NameBytes, isolate), op, kmsg.ACLResourceTypeTopic)
 }

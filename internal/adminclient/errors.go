@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/base/humanize"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
@@ -68,6 +69,9 @@ func BrokerError(err error, text string) error {
 	}
 	if errors.Is(err, kerr.RequestTimedOut) {
 		return fmt.Errorf("%w (%s)", ErrTimedOut, text)
+	}
+	if _, named := errors.AsType[*DeniedError](err); named {
+		return err
 	}
 	if clientsecurity.Denied(err) || errors.Is(err, kerr.SecurityDisabled) {
 		return CodedError{text, err}
@@ -152,7 +156,7 @@ func (f *Failures) Add(cause error, format string, args ...any) {
 		f.counts = make(map[string]int)
 	}
 	cause = Simplify(cause)
-	text := cause.Error()
+	text := kindOf(cause)
 	f.counts[text]++
 	if f.counts[text] == 1 {
 		f.firsts = append(f.firsts, failure{fmt.Sprintf(format, args...), cause})
@@ -163,6 +167,15 @@ func (f *Failures) Add(cause error, format string, args ...any) {
 	case f.counts[text] == failuresPerCause+1:
 		f.causes = append(f.causes, text)
 	}
+}
+
+// kindOf returns the text by which failures are counted. Denials of one right are alike, whichever
+// resources they name.
+func kindOf(cause error) string {
+	if denied, ok := errors.AsType[*DeniedError](cause); ok {
+		return adminapi.Needs(denied.Operation, denied.Type)
+	}
+	return cause.Error()
 }
 
 // AddError records an error that names its own item, unless it is nil.
@@ -187,7 +200,7 @@ func (f *Failures) Summary() error {
 	for _, first := range f.firsts {
 		if first.operation == "" {
 			lines = append(lines, first.cause)
-		} else if more := f.counts[first.cause.Error()] - 1; more > 0 {
+		} else if more := f.counts[kindOf(first.cause)] - 1; more > 0 {
 			lines = append(lines, fmt.Errorf("%s and %s more: %w", first.operation, humanize.Int(int64(more)), first.cause))
 		} else {
 			lines = append(lines, fmt.Errorf("%s: %w", first.operation, first.cause))

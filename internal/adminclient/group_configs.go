@@ -49,7 +49,7 @@ func (c *Client) GroupConfigs(ctx context.Context, group string) ([]GroupConfig,
 		list = append(list, GroupConfig{Group: group, Name: config.Name, Value: *cmp.Or(config.Value, new("")), Source: source})
 	}
 	slices.SortFunc(list, func(a, b GroupConfig) int { return cmp.Compare(a.Name, b.Name) })
-	return list, ResponseError(described.ErrorCode, described.ErrorMessage)
+	return list, AboutGroup(ResponseError(described.ErrorCode, described.ErrorMessage), kmsg.ACLOperationDescribeConfigs, group)
 }
 
 // GroupConfigValue returns the value of a setting, or "" if configs lacks it.
@@ -87,7 +87,7 @@ func (c *Client) AlterGroupConfigs(ctx context.Context, group string, set map[st
 
 	err = ResponseError(resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage)
 	if !errors.Is(err, kerr.TopicAuthorizationFailed) {
-		return err
+		return AboutGroup(err, kmsg.ACLOperationAlterConfigs, group)
 	}
 
 	// The only topic that a group's settings need a right on is its dead-letter topic.
@@ -96,5 +96,5 @@ func (c *Client) AlterGroupConfigs(ctx context.Context, group string, set map[st
 		stored, _ := c.GroupConfigs(ctx, group) // without it, the advice has a placeholder
 		topic = GroupConfigValue(stored, settings.DeadLetterTopicSetting)
 	}
-	return AboutTopic(cmp.Or(topic, "TOPIC"), err)
+	return AboutTopic(err, kmsg.ACLOperationWrite, cmp.Or(topic, "TOPIC"))
 }

@@ -73,7 +73,7 @@ func (c *Client) DeleteIdleGroups(ctx context.Context, set GroupSet, least func(
 
 			got := make(Results[string, string], len(page))
 			for _, g := range resp.Groups {
-				r := Result[string]{Err: kerr.ErrorForCode(g.ErrorCode)}
+				r := Result[string]{Err: AboutGroup(kerr.ErrorForCode(g.ErrorCode), kmsg.ACLOperationDelete, g.Group)}
 				if errors.Is(r.Err, kerr.NonEmptyGroup) {
 					r.Err = ErrNotIdle
 				} else if g.ErrorMessage != nil {

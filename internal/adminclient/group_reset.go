@@ -126,11 +126,12 @@ func (r Reset) target(committed *int64, begin, end, since int64) (offset int64, 
 
 // AskInCommitPages is AskInPages for a change to a group's offsets. A change is atomic only within
 // a page, so the pages are as long as possible. The coordinator limits the size of the records that
-// one request writes, and each of them repeats the group ID.
-func (c *Client) AskInCommitPages(ctx context.Context, group string, partitions []TopicPartition,
+// one request writes, and each of them repeats the group ID. The change needs op on the group.
+func (c *Client) AskInCommitPages(ctx context.Context, op kmsg.ACLOperation, group string, partitions []TopicPartition,
 	ask func(ctx context.Context, page []TopicPartition) (Results[TopicPartition, struct{}], error),
 ) Results[TopicPartition, struct{}] {
-	return AskInPages(ctx, c.commitPages(), partitions, func(p TopicPartition) int { return len(group) + len(p.Topic) }, ask)
+	size := func(p TopicPartition) int { return len(group) + len(p.Topic) }
+	return nameGroupDenials(AskInPages(ctx, c.commitPages(), partitions, size, ask), op, group)
 }
 
 func (c *Client) commitPages() Paging {
@@ -186,7 +187,7 @@ func (c *Client) CommitOffsets(ctx context.Context, group string, list []ResetPa
 	}
 	size := func(p TopicPartition) int { return len(group) + len(p.Topic) + len(targets[p].Metadata) }
 
-	return AskInPages(ctx, c.commitPages(), partitions, size, func(ctx context.Context, page []TopicPartition) (Results[TopicPartition, struct{}], error) {
+	results := AskInPages(ctx, c.commitPages(), partitions, size, func(ctx context.Context, page []TopicPartition) (Results[TopicPartition, struct{}], error) {
 		req := kmsg.NewPtrOffsetCommitRequest() // kadm would look up the current topic IDs
 		req.Group = group
 		for _, t := range ByTopic(page) {
@@ -214,6 +215,7 @@ func (c *Client) CommitOffsets(ctx context.Context, group string, list []ResetPa
 		}
 		return got, nil
 	})
+	return nameGroupDenials(results, kmsg.ACLOperationRead, group)
 }
 
 // ErrPendingOffset means that an open transaction has yet to commit or abort an offset of a group.

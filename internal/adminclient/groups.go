@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
@@ -74,7 +75,7 @@ var ErrNoGroup = errors.New("it does not exist; see `oncemq group list`")
 // GroupMembers describes groups of any type without their partitions and lag. The error for a missing
 // group is ErrNoGroup.
 func (c *Client) GroupMembers(ctx context.Context, set GroupSet) Results[string, Group] {
-	return AskCoordinators(ctx, c, set, func(ctx context.Context, page []string) (Results[string, Group], error) {
+	return AskCoordinators(ctx, c, kmsg.ACLOperationDescribe, set, func(ctx context.Context, page []string) (Results[string, Group], error) {
 		got, err := c.describeClassicType(ctx, page)
 
 		// Each type has an API of its own, to which the groups of other types do not exist.
@@ -100,7 +101,7 @@ func notFound(groups Results[string, Group]) (names []string) {
 // CommittedOffsets returns the committed offsets of consumer groups. An error for one partition is
 // an error for its group.
 func (c *Client) CommittedOffsets(ctx context.Context, set GroupSet) Results[string, kadm.OffsetResponses] {
-	return AskCoordinators(ctx, c, set, func(ctx context.Context, page []string) (Results[string, kadm.OffsetResponses], error) {
+	return AskCoordinators(ctx, c, kmsg.ACLOperationDescribe, set, func(ctx context.Context, page []string) (Results[string, kadm.OffsetResponses], error) {
 		got := make(Results[string, kadm.OffsetResponses], len(page))
 		for name, g := range c.Admin.FetchManyOffsets(ctx, page...) {
 			got[name] = Result[kadm.OffsetResponses]{Value: g.Fetched, Err: cmp.Or(g.Err, g.Fetched.Error())}
@@ -169,10 +170,18 @@ func (c *Client) describeConsumerType(ctx context.Context, names []string, got R
 		}
 		for _, g := range shard.Resp.(*kmsg.ConsumerGroupDescribeResponse).Groups {
 			if g.ErrorCode != kerr.GroupIDNotFound.Code && g.ErrorCode != kerr.UnsupportedVersion.Code {
-				got[g.Group] = Result[Group]{Value: consumerTypeGroup(g, shard.Meta.NodeID), Err: kerr.ErrorForCode(g.ErrorCode)}
+				got[g.Group] = Result[Group]{Value: consumerTypeGroup(g, shard.Meta.NodeID), Err: descriptionError(g.ErrorCode)}
 			}
 		}
 	}
+}
+
+// descriptionError returns the error of a group whose description has its members' topics, or nil.
+func descriptionError(code int16) error {
+	if code == kerr.TopicAuthorizationFailed.Code {
+		return WithMessage(kerr.TopicAuthorizationFailed, adminapi.NeedsSubscribedTopics)
+	}
+	return kerr.ErrorForCode(code)
 }
 
 func consumerTypeGroup(g kmsg.ConsumerGroupDescribeResponseGroup, coordinator int32) Group {

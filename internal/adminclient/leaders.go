@@ -215,7 +215,7 @@ func (l *Leaders) EpochOffsets(ctx context.Context, partitions []TopicPartition,
 func listOffsets[V any](ctx context.Context, l *Leaders, partitions []TopicPartition, timestamp int64,
 	extend func(*kmsg.ListOffsetsRequest), read func(*kmsg.ListOffsetsResponseTopicPartition) V,
 ) Results[TopicPartition, V] {
-	return AskLeaders(ctx, l, l.c.partitionPages(), partitions, func(ctx context.Context, leader *kgo.Broker, page []TopicPartition) (Results[TopicPartition, V], error) {
+	results := AskLeaders(ctx, l, l.c.partitionPages(), partitions, func(ctx context.Context, leader *kgo.Broker, page []TopicPartition) (Results[TopicPartition, V], error) {
 		req := kmsg.NewPtrListOffsetsRequest()
 		extend(req)
 		for _, t := range ByTopic(page) {
@@ -242,6 +242,7 @@ func listOffsets[V any](ctx context.Context, l *Leaders, partitions []TopicParti
 		}
 		return got, nil
 	})
+	return NameDenials(results, kmsg.ACLOperationDescribe)
 }
 
 // Sizes returns the size in bytes of each partition's log on its leader.
@@ -264,6 +265,6 @@ func (l *Leaders) Sizes(ctx context.Context, partitions []TopicPartition) Result
 				}
 			}
 		}
-		return got, err
+		return got, AboutCluster(err, kmsg.ACLOperationDescribe)
 	})
 }

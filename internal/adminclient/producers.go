@@ -48,7 +48,7 @@ func (l *Leaders) Producers(ctx context.Context, partitions []TopicPartition) it
 	return func(yield func(TopicPartition, Result[[]Producer]) bool) {
 		pages := l.c.producerPages()
 		for page := range slices.Chunk(partitions, pages.Items) {
-			described := AskLeaders(ctx, l, pages, page, describeProducers(l.now, nil))
+			described := NameDenials(AskLeaders(ctx, l, pages, page, describeProducers(l.now, nil)), kmsg.ACLOperationRead)
 			for _, p := range page {
 				r := l.retryAlone(ctx, p, described[p], nil)
 				if !yield(p, Result[[]Producer]{r.Value.list, r.Err}) {
@@ -171,7 +171,7 @@ func (l *Leaders) ProducerPage(ctx context.Context, partitions []TopicPartition,
 func (l *Leaders) producerRanges(ctx context.Context, partitions []TopicPartition, r *wire.ProducerRange) Results[TopicPartition, producerList] {
 	pages := l.c.partitionPages()
 	pages.Bytes = ShortPageBytes
-	got := AskLeaders(ctx, l, pages, partitions, describeProducers(l.now, r))
+	got := NameDenials(AskLeaders(ctx, l, pages, partitions, describeProducers(l.now, r)), kmsg.ACLOperationRead)
 	for _, p := range partitions {
 		got[p] = l.retryAlone(ctx, p, got[p], r)
 	}

@@ -81,8 +81,6 @@ func AskInPages[K comparable, V any](ctx context.Context, p Paging, keys []K, si
 			r, ok := got[key]
 			if !ok {
 				r.Err = cmp.Or(err, ErrMissingResult)
-			} else if at, isPartition := any(key).(TopicPartition); isPartition {
-				r.Err = AboutTopic(at.Topic, r.Err)
 			}
 			all[key], succeeded = r, succeeded || r.Err == nil
 		}

@@ -55,7 +55,7 @@ func (c *Client) describeShareType(ctx context.Context, names []string, got Resu
 		}
 
 		for _, g := range shard.Resp.(*kmsg.ShareGroupDescribeResponse).Groups {
-			switch err := kerr.ErrorForCode(g.ErrorCode); {
+			switch err := descriptionError(g.ErrorCode); {
 			case err == nil || errors.Is(err, kerr.TopicAuthorizationFailed): // which still shows the type
 				got[g.GroupID] = Result[Group]{Value: shareGroup(g, shard.Meta.NodeID), Err: err}
 			case !errors.Is(err, kerr.GroupIDNotFound) && !LacksAPI(err):
@@ -111,7 +111,7 @@ func (c *Client) ExportShareGroups(ctx context.Context, set GroupSet) Results[st
 func (c *Client) describeShareOffsets(ctx context.Context, set GroupSet, tags kmsg.Tags) Results[string, []GroupPartition] {
 	patient := *c
 	patient.Timeouts.Request += shareLeaderWait
-	return AskCoordinators(ctx, &patient, set, func(ctx context.Context, page []string) (Results[string, []GroupPartition], error) {
+	return AskCoordinators(ctx, &patient, kmsg.ACLOperationDescribe, set, func(ctx context.Context, page []string) (Results[string, []GroupPartition], error) {
 		req := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
 		for _, name := range page {
 			req.Groups = append(req.Groups, kmsg.DescribeShareGroupOffsetsRequestGroup{GroupID: name, UnknownTags: tags})
@@ -219,7 +219,7 @@ func (c *Client) putStartOffsets(ctx context.Context, group string, list []Reset
 	}
 	size := func(p TopicPartition) int { return len(group) + len(p.Topic) + len(targets[p].Deliveries) }
 
-	return AskInPages(ctx, c.commitPages(), partitions, size, func(ctx context.Context, page []TopicPartition) (Results[TopicPartition, struct{}], error) {
+	results := AskInPages(ctx, c.commitPages(), partitions, size, func(ctx context.Context, page []TopicPartition) (Results[TopicPartition, struct{}], error) {
 		req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: group}
 		extend(req)
 		for _, t := range ByTopic(page) {
@@ -256,6 +256,7 @@ func (c *Client) putStartOffsets(ctx context.Context, group string, list []Reset
 		}
 		return got, nil
 	})
+	return nameGroupDenials(results, kmsg.ACLOperationRead, group)
 }
 
 // ErrNoShareGroups explains LacksAPI for a request of a share group.
@@ -265,7 +266,7 @@ var ErrNoShareGroups error = CodedError{
 
 // DeleteStartOffsets deletes the state of a share group without members in whole topics.
 func (c *Client) DeleteStartOffsets(ctx context.Context, group string, topics []string) Results[string, struct{}] {
-	return AskAboutTopics(ctx, c.topicPages(), topics, func(ctx context.Context, page []string) (Results[string, struct{}], error) {
+	return AskAboutTopics(ctx, c.topicPages(), kmsg.ACLOperationRead, topics, func(ctx context.Context, page []string) (Results[string, struct{}], error) {
 		req := &kmsg.DeleteShareGroupOffsetsRequest{GroupID: group}
 		for _, topic := range page {
 			req.Topics = append(req.Topics, kmsg.DeleteShareGroupOffsetsRequestTopic{Topic: topic})
@@ -273,13 +274,13 @@ func (c *Client) DeleteStartOffsets(ctx context.Context, group string, topics []
 
 		resp, err := req.RequestWith(ctx, c.Kafka)
 		if err != nil {
-			return nil, err
+			return nil, AboutGroup(err, kmsg.ACLOperationDelete, group)
 		}
 
 		got := make(Results[string, struct{}], len(page))
 		for _, t := range resp.Topics {
 			got[t.Topic] = Result[struct{}]{Err: ResponseError(t.ErrorCode, t.ErrorMessage)}
 		}
-		return got, ResponseError(resp.ErrorCode, resp.ErrorMessage)
+		return got, AboutGroup(ResponseError(resp.ErrorCode, resp.ErrorMessage), kmsg.ACLOperationDelete, group)
 	})
 }

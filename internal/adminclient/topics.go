@@ -19,7 +19,7 @@ const OffsetsTopic = "__consumer_offsets"
 
 // LookupTopics returns the metadata of topics without auto-creating them.
 func (c *Client) LookupTopics(ctx context.Context, names []string) Results[string, kadm.TopicDetail] {
-	return AskAboutTopics(ctx, c.topicPages(), names, func(ctx context.Context, page []string) (Results[string, kadm.TopicDetail], error) {
+	return AskAboutTopics(ctx, c.topicPages(), kmsg.ACLOperationDescribe, names, func(ctx context.Context, page []string) (Results[string, kadm.TopicDetail], error) {
 		details, err := Hedged(ctx, func(ctx context.Context) (kadm.TopicDetails, error) { return c.Admin.ListTopics(ctx, page...) })
 		got := make(Results[string, kadm.TopicDetail])
 		for name, detail := range details {
@@ -57,7 +57,7 @@ func (c *Client) NonDefaultConfigs(ctx context.Context, topics []string) Results
 // TopicConfigs describes all settings of topics, and returns what read keeps of each. read also gets
 // the topics that have an error.
 func TopicConfigs[V any](ctx context.Context, c *Client, topics []string, read func(kadm.ResourceConfig) (V, error)) Results[string, V] {
-	return AskAboutTopics(ctx, c.topicPages(), topics, func(ctx context.Context, page []string) (Results[string, V], error) {
+	return AskAboutTopics(ctx, c.topicPages(), kmsg.ACLOperationDescribeConfigs, topics, func(ctx context.Context, page []string) (Results[string, V], error) {
 		described, err := Hedged(ctx, func(ctx context.Context) (kadm.ResourceConfigs, error) {
 			return c.Admin.DescribeTopicConfigs(ctx, page...)
 		})

@@ -210,7 +210,7 @@ func (l *Leaders) DescribeTransactions(ctx context.Context, ids ...string) Resul
 }
 
 func (l *Leaders) describeTransactions(ctx context.Context, set GroupSet, withTopics bool) Results[string, Transaction] {
-	described := AskCoordinators(ctx, l.c, set, func(ctx context.Context, page []string) (Results[string, Transaction], error) {
+	described := AskCoordinators(ctx, l.c, kmsg.ACLOperationDescribe, set, func(ctx context.Context, page []string) (Results[string, Transaction], error) {
 		got := make(Results[string, Transaction], len(page))
 		for _, shard := range l.c.Kafka.RequestSharded(ctx, &kmsg.DescribeTransactionsRequest{TransactionalIDs: page}) {
 			if shard.Err != nil {

@@ -528,7 +528,7 @@ var obstacles = map[string]struct {
 			source.change(func() { source.groups["billing"].hidden = true })
 			return func() { source.change(func() { source.groups["billing"].hidden = false }) }
 		},
-		`read the offsets of group "billing" on the source: GROUP_AUTHORIZATION_FAILED`,
+		`read the offsets of group "billing" on the source: not authorized: this needs DESCRIBE on the group`,
 	},
 }
 

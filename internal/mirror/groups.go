@@ -78,7 +78,7 @@ func (c *cluster) offsetsOf(ctx context.Context, types groupList, groups []strin
 // gets UNSTABLE_OFFSET_COMMIT.
 func (c *cluster) committed(ctx context.Context, groups []string, stable bool) commitsByGroup {
 	set := adminclient.GroupSet{adminclient.AnyCoordinator: groups}
-	results := adminclient.AskCoordinators(ctx, c.Client, set, func(ctx context.Context, page []string) (commitsByGroup, error) {
+	results := adminclient.AskCoordinators(ctx, c.Client, kmsg.ACLOperationDescribe, set, func(ctx context.Context, page []string) (commitsByGroup, error) {
 		req := kmsg.NewPtrOffsetFetchRequest()
 		req.RequireStable = stable
 		for _, name := range page {
@@ -334,7 +334,7 @@ func asResets(offsets commits) (partitions []topicPartition, list []adminclient.
 }
 
 func (c *cluster) deleteOffsets(ctx context.Context, group string, partitions []topicPartition) error {
-	results := c.AskInCommitPages(ctx, group, partitions, func(ctx context.Context, page []topicPartition) (acknowledgments, error) {
+	results := c.AskInCommitPages(ctx, kmsg.ACLOperationDelete, group, partitions, func(ctx context.Context, page []topicPartition) (acknowledgments, error) {
 		deleted, err := c.Admin.DeleteOffsets(ctx, group, adminclient.ByTopic(page).IntoSet())
 		got := make(acknowledgments, len(page))
 		deleted.EachError(func(topic string, index int32, err error) {

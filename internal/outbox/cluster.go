@@ -123,15 +123,16 @@ func (b Brokers) identify(ctx context.Context, name string) (Topic, error) {
 	err = kerr.ErrorForCode(topic.ErrorCode)
 
 	// Without Read, the broker does not report every conflict.
-	const needed = 1<<kmsg.ACLOperationWrite | 1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationDescribeConfigs
+	needed := []kmsg.ACLOperation{kmsg.ACLOperationWrite, kmsg.ACLOperationRead, kmsg.ACLOperationDescribeConfigs}
+	lacking := slices.IndexFunc(needed, func(op kmsg.ACLOperation) bool { return err != nil || topic.AuthorizedOperations&(1<<op) == 0 })
 	switch {
 	case errors.Is(err, kerr.InvalidTopicException):
 		return Topic{}, fmt.Errorf("%q is not a valid name: correct the topic of its rows", name)
 	case errors.Is(err, kerr.UnknownTopicOrPartition):
 		return Topic{}, fmt.Errorf("%w: correct the rows if the name is misspelled, or else run `oncemq topic create %s --idempotency-keys`",
 			errNoTopic, textfile.ShellWord(name))
-	case clientsecurity.Denied(err), err == nil && topic.AuthorizedOperations&needed != needed:
-		return Topic{}, errors.New("not authorized to write to the topic, to read it and to read its settings; " +
+	case clientsecurity.Denied(err), err == nil && lacking >= 0:
+		return Topic{}, fmt.Errorf("%s; %s", adminclient.Denied(needed[lacking], kmsg.ACLResourceTypeTopic, name).Error(),
 			b.Security.GrantAdvice("--operation", "write,read,describe_configs", "--topic", name))
 	case err != nil:
 		return Topic{}, fmt.Errorf("look up the topic: %w", adminclient.Simplify(err))

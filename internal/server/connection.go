@@ -416,7 +416,7 @@ func (c *connection) bufferedClientID(size int) string {
 // rejectFrame skips a frame above its API's size limit and responds with an error. It returns
 // tooLarge at once if the response would have to repeat the entries of the request.
 func (c *connection) rejectFrame(size int, supported bool, tooLarge error) error {
-	if _, ok := c.prefix.RejectionSize(nil); !ok || !supported {
+	if _, ok := c.prefix.RejectionSize(nil, ""); !ok || !supported {
 		return tooLarge
 	}
 	if err := c.skipFrame(size); err != nil {

@@ -134,8 +134,8 @@ func (s *saslConversation) Receive() ([]byte, error) {
 func (s *saslConversation) interrupt(size int) error {
 	p := s.c.prefix
 	if body, err := s.c.readLoginBody(size); err == nil {
-		if n, ok := p.RejectionSize(body); ok && n <= loginFrameBytesMax {
-			frame := p.AppendRejection(p.BeginResponse(nil), body, int16(errcode.IllegalSaslState))
+		if n, ok := p.RejectionSize(body, ""); ok && n <= loginFrameBytesMax {
+			frame := p.AppendRejection(p.BeginResponse(nil), body, int16(errcode.IllegalSaslState), "")
 			wire.EndResponse(frame, 0)
 			_ = s.c.send(frame) // the connection is closed anyway
 		}

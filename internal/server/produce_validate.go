@@ -162,7 +162,7 @@ func (k *produceCheck) admitTransaction() rejection {
 			k.transaction = &txn.Writer{TransactionalID: id, Add: k.req.Version >= addsPartitionVersionMin}
 			return rejection{}
 		}
-		text = errcode.MsgTransactionalIDDenied
+		text = guard.DenialMessage()
 	}
 
 	if guard.Unconfirmed {
@@ -350,7 +350,7 @@ func (k *produceCheck) checkRecords(
 func (k *produceCheck) notFound(c errcode.Code, topic *metadata.Topic) (errcode.Code, string) {
 	switch {
 	case topic == nil && k.topics.Denied:
-		return errcode.TopicAuthorizationFailed, request.MsgTopicDenied
+		return errcode.TopicAuthorizationFailed, k.topics.DenialMessage()
 	case c == errcode.NotLeaderOrFollower:
 		return c, raftgroup.ErrNotLeader.Error()
 	case topic == nil && k.topics.Unconfirmed:

@@ -163,7 +163,7 @@ func (c *console) checkGroupsWithFewRights() {
 	c.submit("Delete")
 	c.mentions("dialog [role=alert]", "needs DELETE on the group")
 	c.visit("topics/orders/groups")
-	c.shows(".empty p", "This needs DESCRIBE on the topic.")
+	c.shows(".empty p", `This needs DESCRIBE on the topic "orders".`)
 }
 
 // checkOffsetRates gives the page the readings of a row that is reset, misses a partition, starts a

@@ -77,10 +77,10 @@ func TestConsoleSearch(t *testing.T) {
 			c.Click(".resend button", "Send again")
 			c.shows("dialog .notice", "This record was already sent again under the default key.")
 			c.submit("Send")
-			c.mentions("dialog [role=alert]", "AUTHORIZATION_FAILED")
+			c.mentions("dialog [role=alert]", `needs WRITE on the topic "bookings"`)
 
 			c.logIn("watcher", "topics/payments/search?text=wanted")
-			c.shows("#records [role=status] p", "This needs READ on the topic.")
+			c.shows("#records [role=status] p", `This needs READ on the topic "payments".`)
 			c.inspect("search-denied")
 
 			registry.Intercept(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })

@@ -304,7 +304,7 @@ func TestVerifyExplainsWhyItProvesNothing(t *testing.T) {
 		{"rejected retries", rejectingRetries(), "--chaos", `no retry of a stored batch was acknowledged`},
 		{"no permission to create", brokershim.Answer(func(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
 			resp.Topics = []kmsg.CreateTopicsResponseTopic{{Topic: req.Topics[0].Topic, ErrorCode: kerr.TopicAuthorizationFailed.Code}}
-		}), "", `create topic oncemq-verify-\S+: TOPIC_AUTHORIZATION_FAILED`},
+		}), "", `create topic oncemq-verify-\S+: not authorized: this needs CREATE on the topic`},
 		{"no permission for idempotence", brokershim.Answer(func(_ *kmsg.InitProducerIDRequest, resp *kmsg.InitProducerIDResponse) {
 			resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
 		}), "", `start an idempotent producer: CLUSTER_AUTHORIZATION_FAILED`},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 )
@@ -27,7 +28,7 @@ func (c *Connection) LookupTopic(ctx context.Context, topic string) (kadm.TopicD
 		err = ErrInterrupted
 	}
 	if err != nil {
-		return kadm.TopicDetail{}, fmt.Errorf("get metadata of topic %s: %w", topic, adminclient.AboutTopic(topic, err))
+		return kadm.TopicDetail{}, fmt.Errorf("get metadata of topic %s: %w", topic, adminclient.AboutTopic(err, kmsg.ACLOperationDescribe, topic))
 	}
 	detail, ok := details[topic]
 	switch {
@@ -53,7 +54,7 @@ func (c *Connection) TopicConfigs(ctx context.Context, topic string) (map[string
 			return nil, ErrInterrupted
 		}
 		if err = cmp.Or(err, described.Err); err != nil {
-			return nil, fmt.Errorf("read the settings of topic %s: %w", topic, adminclient.AboutTopic(topic, err))
+			return nil, fmt.Errorf("read the settings of topic %s: %w", topic, adminclient.AboutTopic(err, kmsg.ACLOperationDescribeConfigs, topic))
 		}
 		configs := make(map[string]*kadm.Config)
 		for _, config := range described.Configs {

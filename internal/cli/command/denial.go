@@ -9,15 +9,27 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
-	"github.com/oncemq/oncemq/internal/recordclient/queue"
 )
 
-// rights are what a command needs on each type of resource, as flags of `oncemq acl allow`.
+// rights are what a command needs on each type of resource, as flags of `oncemq acl allow`. The
+// main operation comes first. A request that needs another must return an adminclient.DeniedError,
+// and so must all requests for a type whose flags are empty.
 type rights struct{ topic, group, transactionalID, cluster string }
+
+func (r rights) on(of kmsg.ACLResourceType) string {
+	return map[kmsg.ACLResourceType]string{
+		kmsg.ACLResourceTypeTopic:           r.topic,
+		kmsg.ACLResourceTypeGroup:           r.group,
+		kmsg.ACLResourceTypeTransactionalId: r.transactionalID,
+		kmsg.ACLResourceTypeCluster:         r.cluster,
+	}[of]
+}
 
 // rightsOf returns what the command with the given path, without "oncemq", needs.
 func rightsOf(path string) rights {
@@ -35,7 +47,7 @@ func rightsOf(path string) rights {
 	case "topic describe":
 		return rights{topic: "--operation describe,describe_configs", cluster: "--operation describe"}
 	case "topic alter":
-		return rights{topic: "--operation alter,alter_configs", cluster: "--operation alter"}
+		return rights{cluster: "--operation alter"} // the rights on the topic depend on the flags
 	case "topic trim", "topic delete":
 		return rights{topic: "--operation delete"}
 	case "group list", "group describe":
@@ -48,7 +60,7 @@ func rightsOf(path string) rights {
 		return rights{group: "--operation describe_configs"}
 	case "group alter":
 		return rights{topic: "--operation write", group: "--operation alter_configs"}
-	case "group create", "group retry": // a queue.DeniedError names the right
+	case "group create", "group retry":
 		return rights{}
 	case "transaction list", "transaction describe":
 		return rights{transactionalID: "--operation describe"}
@@ -78,7 +90,8 @@ func rightsOf(path string) rights {
 	return rights{cluster: "--operation alter"}
 }
 
-// withDenialAdvice adds a line to the error of cmd that says how to get a missing ACL.
+// withDenialAdvice adds a line to the error of cmd that says how to get a missing ACL. If the error
+// does not name the missing right, a line before that does.
 func withDenialAdvice(cmd *cobra.Command, err error) error {
 	// A command that has not started has no context, so this check comes first.
 	if !clientsecurity.Denied(err) && !errors.Is(err, kerr.TransactionalIDAuthorizationFailed) {
@@ -94,52 +107,78 @@ func withDenialAdvice(cmd *cobra.Command, err error) error {
 		return fmt.Errorf("%w\n`oncemq mirror --help` lists the ACLs that are needed on the source", err)
 	}
 
-	operations, resources := missingACL(cmd, path, err)
-	switch {
-	case operations == "":
-		return err
-	case slices.Contains(resources, adminclient.ConflictsTopic):
+	denials := adminclient.Denials(err)
+	if denials == nil {
+		if denials = inferDenial(cmd, path, err); denials == nil {
+			return err
+		}
+		if !strings.Contains(err.Error(), adminapi.NeedsPrefix) {
+			err = fmt.Errorf("%w\n%w", err, denials[0])
+		}
+	}
+
+	flags := grantFlags(cmd, path, denials)
+	if slices.Contains(flags, adminclient.ConflictsTopic) {
 		return fmt.Errorf("%w\nonly a super user can access the conflicts of all topics; "+
 			"`oncemq key conflicts TOPIC` lists those of one", err)
 	}
-	return fmt.Errorf("%w\n%s", err, security.GrantAdvice(append(strings.Fields(operations), resources...)...))
+	return fmt.Errorf("%w\n%s", err, security.GrantAdvice(flags...))
 }
 
-// missingACL returns the flags of `oncemq acl allow` that end a denial.
-func missingACL(cmd *cobra.Command, path string, err error) (operations string, resources []string) {
-	if exact, ok := errors.AsType[*queue.DeniedError](err); ok {
-		return "--operation " + exact.Operation, []string{"--" + exact.Resource, exact.Name}
-	}
-
-	needs := rightsOf(path)
-	denied := func(code *kerr.Error, kind string) (flags []string) {
-		names := adminclient.DeniedNames(err, code)
-		if len(names) == 0 {
-			names = []string{onlyResource(cmd, path, kind)}
-		}
-		for _, name := range names {
-			flags = append(flags, "--"+kind, name)
-		}
-		return flags
-	}
-
+// inferDenial returns what an error denies that has only Kafka's code: the command's main operation
+// on a resource of that type. It returns nil if the command has none.
+func inferDenial(cmd *cobra.Command, path string, err error) []*adminclient.DeniedError {
+	needs, denied := rightsOf(path), adminclient.DeniedError{Type: kmsg.ACLResourceTypeTopic}
 	switch {
 	case errors.Is(err, kerr.TransactionalIDAuthorizationFailed):
-		return needs.transactionalID, denied(kerr.TransactionalIDAuthorizationFailed, "transactional-id")
+		denied.Type = kmsg.ACLResourceTypeTransactionalId
 	case errors.Is(err, kerr.GroupAuthorizationFailed):
-		return needs.group, denied(kerr.GroupAuthorizationFailed, "group")
-	case errors.Is(err, kerr.ClusterAuthorizationFailed) && needs.cluster != "":
-		return needs.cluster, []string{"--cluster"}
-	case path == "verify" || path == "bench" && !cmd.Flags().Changed("topic"):
-		return needs.topic, []string{"--topic-prefix", "oncemq-" + path}
+		denied.Type = kmsg.ACLResourceTypeGroup
+	case errors.Is(err, kerr.ClusterAuthorizationFailed) && needs.cluster != "": // else a producer ID, which needs any topic
+		denied.Type = kmsg.ACLResourceTypeCluster
 	}
 
-	// This includes the denial of a producer ID, which needs access to any topic.
-	resources = denied(kerr.TopicAuthorizationFailed, "topic")
-	if like := cmd.Flag("like"); like != nil && slices.Contains(resources, like.Value.String()) {
-		needs = rightsOf("topic describe") // that topic is only read
+	flags := strings.NewReplacer("--operation ", "", "--produce", "write", "--consume", "read").Replace(needs.on(denied.Type))
+	main, _, _ := strings.Cut(flags, ",")
+	if denied.Operation, _ = kmsg.ParseACLOperation(main); main == "" {
+		return nil
 	}
-	return needs.topic, resources
+	denied.Name = onlyResource(cmd, path, strings.TrimPrefix(adminclient.ResourceFlag(denied.Type), "--"))
+	return []*adminclient.DeniedError{&denied}
+}
+
+// grantFlags returns the flags of `oncemq acl allow` that end the denials on the first one's type of
+// resource. They allow all that the command always needs there, so that one grant suffices.
+func grantFlags(cmd *cobra.Command, path string, denials []*adminclient.DeniedError) []string {
+	first := denials[0]
+	operations := rightsOf(path).on(first.Type)
+	if like := cmd.Flag("like"); like != nil && like.Value.String() == first.Name { // that topic is only read
+		operations = rightsOf("topic describe").topic
+	}
+	exact := operations == ""
+	if exact {
+		operations = "--operation " + strings.ToLower(first.Operation.String())
+	}
+
+	flags, resource := strings.Fields(operations), adminclient.ResourceFlag(first.Type)
+	switch {
+	case first.Type == kmsg.ACLResourceTypeCluster:
+		return append(flags, resource)
+	case first.Type == kmsg.ACLResourceTypeTopic && (path == "verify" || path == "bench" && !cmd.Flags().Changed("topic")):
+		return append(flags, "--topic-prefix", "oncemq-"+path)
+	}
+
+	var names []string
+	for _, d := range denials {
+		if d.Type == first.Type && (!exact || d.Operation == first.Operation) {
+			names = append(names, d.Name)
+		}
+	}
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		flags = append(flags, resource, name)
+	}
+	return flags
 }
 
 // onlyResource returns the resource of a kind that a command line names. For none or several it

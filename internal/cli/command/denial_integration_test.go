@@ -19,6 +19,8 @@ import (
 var mixedCommandLines = []string{
 	"topic create allowed-copy --like t",
 	"topic describe allowed t",
+	"topic alter t --config retention.ms=-1",
+	"topic trim spare --before 1 --yes",
 	"group reset g --topic t:0 --to beginning --execute",
 	"key get conflicting allowed",
 	"consume allowed t -e",
@@ -45,12 +47,19 @@ var deniedResources = map[string][]string{
 	"--transactional-id": {"open"},
 }
 
-// The advice after a denial names only resources that were denied, and following it ends the denials.
+// A denial names a missing right, and its advice names only resources that were denied. Granting
+// either ends the denials.
 func TestAdviceNamesTheDeniedResource(t *testing.T) {
 	database := pgtest.New(t, pgtest.Options{})
 
-	// With DESCRIBE, a command gets past its lookups, and is denied at a later request.
-	for name, rights := range map[string]string{"no rights": "", "describe": "--operation describe --topic * --group *"} {
+	for name, c := range map[string]struct {
+		rights  string
+		grantOf func(output string) string
+	}{
+		// With DESCRIBE, a command gets past its lookups, and is denied at a later request.
+		"advice":              {rights: "--operation describe --topic * --group *", grantOf: advisedGrant},
+		"one right at a time": {grantOf: namedGrant},
+	} {
 		t.Run(name, func(test *testing.T) {
 			t := mirrorTest{test}
 			site := t.prepareDenials()
@@ -70,10 +79,10 @@ func TestAdviceNamesTheDeniedResource(t *testing.T) {
 				}
 
 				t.want("acl allow site-copier --operation all --topic-prefix allowed --group-prefix allowed --transactional-id allowed"+site.admin, 0)
-				if rights != "" {
-					t.want("acl allow site-copier "+rights+site.admin, 0)
+				if c.rights != "" {
+					t.want("acl allow site-copier "+c.rights+site.admin, 0)
 				}
-				t.followAdvice(site, line)
+				t.grantUntilAllowed(site, line, c.grantOf)
 				t.want("acl delete site-copier --yes"+site.admin, 0)
 			}
 		})
@@ -103,37 +112,66 @@ func (t mirrorTest) prepareDenials() securedSite {
 }
 
 var (
-	denialPattern = regexp.MustCompile(`AUTHORIZATION_FAILED|not authorized|ACLs do not allow`)
+	denialPattern = regexp.MustCompile(`AUTHORIZATION_FAILED|not authorized`)
 	advicePattern = regexp.MustCompile("`oncemq (acl allow User:site-copier [^`]+)`")
+	rightPattern  = regexp.MustCompile(`this needs ([A-Z_]+) on the (?:cluster|(topic|group|transactional ID) "([^"]+)")`)
 )
 
-// followAdvice runs a line as the site's copier, and the advice as its admin, until nothing is denied.
-func (t mirrorTest) followAdvice(site securedSite, line string) {
-	var followed []string
+// advisedGrant returns the command that an error advises, or "".
+func advisedGrant(output string) string {
+	if advice := advicePattern.FindStringSubmatch(output); advice != nil {
+		return advice[1]
+	}
+	return ""
+}
+
+// namedGrant returns the command that grants only the last right that an error names, or "".
+func namedGrant(output string) string {
+	all := rightPattern.FindAllStringSubmatch(output, -1)
+	if all == nil {
+		return ""
+	}
+
+	right := all[len(all)-1]
+	resource := "--cluster"
+	kind, name := right[2], right[3]
+	if strings.HasPrefix(name, "oncemq-verify") || strings.HasPrefix(name, "oncemq-bench") {
+		return advisedGrant(output) // each run has a new topic, so only a prefix can help
+	}
+	if kind != "" {
+		resource = "--" + strings.Replace(kind, " ID", "-id", 1) + " " + name
+	}
+	return "acl allow User:site-copier --operation " + right[1] + " " + resource
+}
+
+// grantUntilAllowed runs a line as the site's copier, and the grant for each error as its admin, until
+// nothing is denied.
+func (t mirrorTest) grantUntilAllowed(site securedSite, line string, grantOf func(output string) string) {
+	var granted []string
 	for {
 		var out watchedWriter
 		code := t.execute(t.Context(), cmdutil.Env{In: strings.NewReader("a:1\n")}, &out, line+" -F "+site.copier)
-		advice := advicePattern.FindStringSubmatch(out.String())
+		grant := grantOf(out.String())
 		switch {
 		case code == 0 || strings.Contains(out.String(), "super user"):
 			return
-		case advice == nil && denialPattern.MatchString(out.String()):
-			t.Errorf("%s: no advice in:\n%s", line, &out)
+		case (grant == "" || advisedGrant(out.String()) == "") && denialPattern.MatchString(out.String()):
+			t.Errorf("%s: no right or no advice in:\n%s", line, &out)
 			return
-		case advice == nil:
+		case grant == "":
 			return
-		case slices.Contains(followed, advice[1]):
-			t.Errorf("%s: still denied after %q:\n%s", line, followed, &out)
+		case slices.Contains(granted, grant):
+			t.Errorf("%s: still denied after %q:\n%s", line, granted, &out)
 			return
 		}
 
-		words := strings.Fields(advice[1])
+		words := strings.Fields(grant + " " + advisedGrant(out.String()))
 		for i, word := range words {
 			if denied, names := deniedResources[word]; names && !slices.Contains(denied, words[i+1]) {
-				t.Errorf("%s: the advice names %s %s, which was not denied:\n%s", line, word, words[i+1], &out)
+				t.Errorf("%s: the error names %s %s, which was not denied:\n%s", line, word, words[i+1], &out)
 			}
 		}
-		t.want(advice[1]+site.admin, 0)
-		followed = append(followed, advice[1])
+		t.want(grant+site.admin, 0)
+		granted = append(granted, grant)
 	}
 }

@@ -191,7 +191,7 @@ func TestMirrorBetweenSecuredClusters(test *testing.T) {
 	t.checkCopiedAccess(copier, old, standby)
 
 	t.want("acl deny new-copier --operation describe --group oncemq-mirror"+standby.admin, 0)
-	t.await("topic describe payments"+to, 0, `last checkpoint: \? .*GROUP_AUTHORIZATION_FAILED`)
+	t.await("topic describe payments"+to, 0, `last checkpoint: \? .*needs DESCRIBE on the group`)
 	t.want("mirror status"+to, exitFailure, "the checkpoint is unknown", "acl allow User:new-copier --operation describe --group oncemq-mirror")
 	t.want("acl delete new-copier --permission deny --yes"+standby.admin, 0)
 

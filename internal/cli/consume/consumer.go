@@ -13,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/humanize"
@@ -215,7 +216,7 @@ func (c *consumer) poll(stop context.Context) (kgo.Fetches, error) {
 				return nil, fmt.Errorf("no records received for %v; still waiting for %s", limit, c.missing())
 			}
 		default:
-			return nil, fmt.Errorf("fetch %s/%d: %w", e.Topic, e.Partition, adminclient.AboutTopic(e.Topic, e.Err))
+			return nil, fmt.Errorf("fetch %s/%d: %w", e.Topic, e.Partition, adminclient.AboutTopic(e.Err, kmsg.ACLOperationRead, e.Topic))
 		}
 	}
 	return fetches, nil

@@ -142,7 +142,7 @@ func (c *consumer) commit(ctx context.Context) (err error) {
 			for _, topic := range response.Topics {
 				for _, p := range topic.Partitions {
 					if p.ErrorCode != 0 {
-						err = adminclient.AboutTopic(topic.Topic, kerr.ErrorForCode(p.ErrorCode))
+						err = adminclient.AboutTopic(kerr.ErrorForCode(p.ErrorCode), kmsg.ACLOperationRead, topic.Topic)
 						continue
 					}
 					partition := topicPartition{Topic: topic.Topic, Partition: p.Partition}

@@ -89,7 +89,7 @@ func (s *shareSession) fetch(ctx context.Context, limit int, wait time.Duration)
 				gaps[at] = empty
 			}
 			if err != nil {
-				errs = append(errs, fmt.Errorf("fetch %v: %w", at.topicPartition, adminclient.AboutTopic(at.Topic, err)))
+				errs = append(errs, fmt.Errorf("fetch %v: %w", at.topicPartition, adminclient.AboutTopic(err, kmsg.ACLOperationRead, at.Topic)))
 			}
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/escape"
@@ -121,7 +122,7 @@ func (o deleteOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 		}
 	}
 	set := adminclient.GroupSet{adminclient.AnyCoordinator: o.names}
-	responses := adminclient.AskCoordinators(ctx, c.Client, set, func(ctx context.Context, page []string) (adminclient.Results[string, string], error) {
+	responses := adminclient.AskCoordinators(ctx, c.Client, kmsg.ACLOperationDelete, set, func(ctx context.Context, page []string) (adminclient.Results[string, string], error) {
 		deleted, err := c.Admin.DeleteGroups(ctx, page...)
 		got := make(adminclient.Results[string, string], len(page))
 		for name, response := range deleted {
@@ -222,7 +223,7 @@ func (o deleteOffsetsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdut
 type partitionResults = adminclient.Results[adminclient.TopicPartition, struct{}]
 
 func (o deleteOffsetsOptions) deleteCommitted(ctx context.Context, c *cmdutil.Connection, partitions []adminclient.TopicPartition) partitionResults {
-	return c.AskInCommitPages(ctx, o.group, partitions, func(ctx context.Context, page []adminclient.TopicPartition) (partitionResults, error) {
+	return c.AskInCommitPages(ctx, kmsg.ACLOperationDelete, o.group, partitions, func(ctx context.Context, page []adminclient.TopicPartition) (partitionResults, error) {
 		responses, err := c.Admin.DeleteOffsets(ctx, o.group, adminclient.ByTopic(page).IntoSet())
 		got := make(partitionResults, len(page))
 		for topic, errs := range responses {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
@@ -78,6 +79,7 @@ or still be in flight, so send its record again only with the same key.
 
 func (o getOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	found, err := keylookup.Find(ctx, c.Kafka, o.topic, o.key)
+	err = adminclient.AboutTopic(err, kmsg.ACLOperationRead, o.topic)
 	var conflicts adminclient.KeyConflicts
 	if err == nil {
 		conflicts = c.KeyConflicts(ctx, o.topic, o.key, neverYield)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/escape"
@@ -267,7 +268,7 @@ func sendChanges(ctx context.Context, c *cmdutil.Connection, o alterOptions, che
 		responses, err := alter(ctx, configs, o.topic)
 		response, absent := responses.On(o.topic, nil)
 		if err := cmp.Or(adminclient.Simplify(err), absent, adminclient.BrokerError(response.Err, response.ErrMessage)); err != nil {
-			return err
+			return adminclient.AboutTopic(err, kmsg.ACLOperationAlterConfigs, o.topic)
 		}
 	}
 	if o.partitions == brokerDefault {
@@ -276,6 +277,7 @@ func sendChanges(ctx context.Context, c *cmdutil.Connection, o alterOptions, che
 	responses, err := update(ctx, int(o.partitions), o.topic)
 	response, absent := responses.On(o.topic, nil)
 	err = cmp.Or(adminclient.Simplify(err), absent, adminclient.BrokerError(response.Err, response.ErrMessage))
+	err = adminclient.AboutTopic(err, kmsg.ACLOperationAlter, o.topic)
 	if err != nil && !check && len(configs) > 0 {
 		return fmt.Errorf("the settings were changed, but adding partitions failed: %w", err)
 	}

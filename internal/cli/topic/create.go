@@ -169,7 +169,7 @@ func (o createOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	case errors.Is(response.Err, kerr.TopicAlreadyExists):
 		return fmt.Errorf("topic %s already exists; use --if-not-exists to ignore this", o.name)
 	case response.Err != nil:
-		err := adminclient.BrokerError(response.Err, response.ErrMessage)
+		err := adminclient.AboutTopic(adminclient.BrokerError(response.Err, response.ErrMessage), kmsg.ACLOperationCreate, o.name)
 		if !o.dryRun {
 			err = adviseIfUnknown(err, o.name)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/settings"
@@ -90,7 +91,7 @@ func (o deleteOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 		}
 	}
 	defer n.Watch(cmdutil.Waiting("deleting " + strings.Join(o.names, ", ")))()
-	responses := adminclient.AskAboutTopics(ctx, deletePages, o.names, func(ctx context.Context, page []string) (adminclient.Results[string, string], error) {
+	responses := adminclient.AskAboutTopics(ctx, deletePages, kmsg.ACLOperationDelete, o.names, func(ctx context.Context, page []string) (adminclient.Results[string, string], error) {
 		responses, err := c.Admin.DeleteTopics(ctx, page...)
 		got := make(adminclient.Results[string, string], len(page))
 		for name, response := range responses {

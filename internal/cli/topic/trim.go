@@ -119,6 +119,7 @@ func (o trimOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connec
 	}
 	partitions := adminclient.PartitionsOf(o.topic, chosen)
 	begins := adminclient.AskLeaders(ctx, c.Leaders(env.Now, detail), trimPages, partitions, o.deleteRecords)
+	begins = adminclient.NameDenials(begins, kmsg.ACLOperationDelete)
 	list := make([]trimmedPartition, len(partitions))
 	forbidden := sync.OnceValue(func() error { return o.explainPolicy(ctx, c) })
 	var failed adminclient.Failures

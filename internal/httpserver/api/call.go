@@ -86,13 +86,7 @@ func (c *call) authorize(api kmsg.Key, op acl.Operation, r acl.Resource) error {
 
 // denial returns the response to a caller who lacks a right on a topic, a group or the cluster.
 func denial(op acl.Operation, r acl.Resource) error {
-	switch r.Type {
-	case acl.TopicType:
-		return rejection(kerr.TopicAuthorizationFailed, fmt.Sprintf("not authorized: this needs %s on the topic %.250q", op, r.Name))
-	case acl.ClusterType:
-		return rejection(kerr.ClusterAuthorizationFailed, fmt.Sprintf("not authorized: this needs %s on the cluster", op))
-	}
-	return rejection(kerr.GroupAuthorizationFailed, fmt.Sprintf("not authorized: this needs %s on the group %.250q", op, r.Name))
+	return adminclient.Denied(kmsg.ACLOperation(op), kmsg.ACLResourceType(r.Type), r.Name)
 }
 
 // admin returns the client with timeouts at which an unreachable leader costs about partialTimeout.

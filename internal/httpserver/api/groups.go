@@ -8,6 +8,7 @@ import (
 	"net/http"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -99,7 +100,7 @@ func deleteGroup(c *call) (any, error) {
 	case errors.Is(err, kerr.PolicyViolation):
 		return nil, newError(http.StatusConflict, kerr.PolicyViolation.Message, "%v", adminapi.ErrCheckpointsNeeded)
 	case errors.Is(err, kerr.GroupAuthorizationFailed):
-		return nil, rejection(kerr.GroupAuthorizationFailed, "not authorized: deleting a group needs DELETE on the group")
+		return nil, adminclient.AboutGroup(err, kmsg.ACLOperationDelete, name)
 	case err != nil:
 		return nil, fmt.Errorf("group %.200q may or may not be deleted: %w", name, err)
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/recordclient"
-	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -57,14 +56,6 @@ func (c *call) fetchSpan(ctx context.Context, t *recordclient.Topic, span *recor
 
 	scanner.Metadata = t
 	scanner.Scan(ctx, []*recordclient.Span{span}, 0, visit)
-}
-
-// nameReadRight replaces the denial of a read, which has no message in Kafka's protocol.
-func nameReadRight(topic string, err error) error {
-	if errors.Is(err, kerr.TopicAuthorizationFailed) {
-		return denial(acl.Read, acl.Topic(topic))
-	}
-	return err
 }
 
 // recordError gives the errors of reading and writing records their status. A status that

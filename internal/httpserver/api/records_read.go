@@ -8,6 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
 	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/read"
@@ -37,7 +40,7 @@ func readRecords(c *call) (any, error) {
 		return len(page.Records) > 0 || page.Incomplete != nil, nil
 	})
 	if err != nil {
-		return nil, recordError(nameReadRight(q.Topic, err))
+		return nil, recordError(adminclient.AboutTopic(err, kmsg.ACLOperationRead, q.Topic))
 	}
 	c.auditRead(newReading(q.Topic, "").addPreviews(page.Records))
 	return struct {

@@ -10,6 +10,9 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/download"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
@@ -73,7 +76,7 @@ func downloadValue(c *call) (any, error) {
 		c.w.WriteHeader(http.StatusNoContent)
 		return nil, nil
 	}
-	return nil, decodeError(nameReadRight(topic, err))
+	return nil, decodeError(adminclient.AboutTopic(err, kmsg.ACLOperationRead, topic))
 }
 
 // requestedSchemas returns the decoder if the parameter decode asks for it, and otherwise nil.

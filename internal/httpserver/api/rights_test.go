@@ -18,6 +18,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/httpserver/api"
 	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 // The data that the test protects. The consumer group's name, which is also the transactional ID,
@@ -43,9 +44,31 @@ type routeCase struct {
 	reads string
 }
 
-// namesRight reports whether a denial must name the right and the resource.
-func (c routeCase) namesRight() bool {
-	return strings.Contains(c.route, "/records") || strings.Contains(c.route, "/search") || strings.HasSuffix(c.route, "/offsets")
+// allows reports whether some rights include one, as READ does DESCRIBE.
+func allows(rights []right, wanted right) bool {
+	set := new(acl.Set)
+	for _, r := range rights {
+		set = set.With(r.from("*"))
+	}
+	return set.Allowed(acl.Client{Principal: "User:app"}, wanted.resource).Has(wanted.op)
+}
+
+// wantNamesRight checks that a denial names a right that the case needs and the user lacks. Granting
+// it then leaves fewer rights missing.
+func (c routeCase) wantNamesRight(t *testing.T, got response, granted []right) {
+	t.Helper()
+	for _, need := range c.needs {
+		for _, named := range []right{need, {acl.Describe, need.resource}, {acl.DescribeConfigs, need.resource}} {
+			text := request.DenialMessage(named.op, named.resource.Type)
+			if named.resource != acl.Cluster {
+				text += ` \"` + named.resource.Name + `\"`
+			}
+			if strings.Contains(string(got.body), text) && allows(c.needs, named) && !allows(granted, named) {
+				return
+			}
+		}
+	}
+	t.Errorf("%s with %v: %s names no missing right of %v", c.route, granted, got.body, c.needs)
 }
 
 // routeCases has every route but those of queues. Those that change something come last.
@@ -194,9 +217,8 @@ func (r *rightsTest) wantDenied(t *testing.T, c routeCase, why string) {
 		if got.status != want || slices.ContainsFunc(hidden, func(text string) bool { return strings.Contains(body, text) }) {
 			t.Fatalf("%s: %d %s, want %d without any of %q", why, got.status, body, want, hidden)
 		}
-		// Without any right, the first one is missed first.
-		if need := c.needs[0]; c.namesRight() && !strings.Contains(body, fmt.Sprintf(`needs %s on the %s \"%s\"`, need.op, strings.ToLower(need.resource.Type.String()), need.resource.Name)) {
-			t.Fatalf("%s: %s does not name %v", why, body, need)
+		if !c.lists {
+			c.wantNamesRight(t, got, nil)
 		}
 		absent := r.send(t, c, "absent-topic", "absent-group", asApp("hunter2")...)
 		renamed := strings.NewReplacer("absent-topic", hiddenTopic, "absent-group", r.group).Replace(string(absent.body))
@@ -215,14 +237,15 @@ func (r *rightsTest) wantEachRightNeeded(t *testing.T, c routeCase) {
 		rights := slices.Delete(slices.Clone(c.needs), i, i+1)
 		for _, op := range []acl.Operation{acl.Read, acl.Write, acl.Create, acl.Delete, acl.Alter, acl.Describe, acl.DescribeConfigs, acl.AlterConfigs} {
 			other := right{op, missing.resource}
-			implied := new(acl.Set).With(other.from("*")).Allowed(acl.Client{Principal: "User:app"}, other.resource)
-			if other.resource.Type.Operations().Has(op) && !implied.Has(missing.op) {
+			if other.resource.Type.Operations().Has(op) && !allows([]right{other}, missing) {
 				rights = append(rights, other)
 			}
 		}
 		r.grant(t, browserAddress, rights...)
 		got := r.send(t, c, hiddenTopic, r.group, asApp("hunter2")...)
-		if got.status != http.StatusForbidden && (got.status != http.StatusOK || strings.Contains(string(got.body), c.shows)) {
+		if got.status == http.StatusForbidden {
+			c.wantNamesRight(t, got, rights)
+		} else if got.status != http.StatusOK || strings.Contains(string(got.body), c.shows) {
 			t.Errorf("without %v: %d %s", missing, got.status, got.body)
 		}
 	}
@@ -260,6 +283,9 @@ func (r *rightsTest) check(t *testing.T, c routeCase) {
 	has := func(text string) bool { return strings.Contains(string(got.body), text) }
 	if got.status >= 300 || !has(c.shows) || c.omits && (has(hiddenConfig) || !has(`"bytes":null`)) {
 		t.Errorf("with the needed rights: %d %.2000s, want %+v", got.status, got.body, c)
+	}
+	if has(`_AUTHORIZATION_FAILED: `) || c.omits && !(has("needs DESCRIBE on the cluster") && has("needs DESCRIBE_CONFIGS on the topic")) {
+		t.Errorf("a warning does not name its right: %.2000s", got.body)
 	}
 	if r.grant(t, browserAddress); len(c.needs) > 0 {
 		r.wantDenied(t, c, "after the revocation")
@@ -299,11 +325,13 @@ func (r *rightsTest) checkQueueRoute(t *testing.T, prepare func() string, caseOf
 			return
 		}
 
-		r.grant(t, browserAddress, slices.Delete(slices.Clone(c.needs), missing, missing+1)...)
-		got, need := r.send(t, c, hiddenTopic, group, asApp("hunter2")...), c.needs[missing]
-		if got.status != http.StatusForbidden || !strings.Contains(string(got.body), `\"`+need.resource.Name+`\"`) {
-			t.Errorf("%s without %v: %d %s", c.route, need, got.status, got.body)
+		granted := slices.Delete(slices.Clone(c.needs), missing, missing+1)
+		r.grant(t, browserAddress, granted...)
+		got := r.send(t, c, hiddenTopic, group, asApp("hunter2")...)
+		if got.status != http.StatusForbidden {
+			t.Errorf("%s without %v: %d %s", c.route, c.needs[missing], got.status, got.body)
 		}
+		c.wantNamesRight(t, got, granted)
 	}
 }
 

@@ -98,7 +98,7 @@ func (c *call) describeNode(ctx context.Context, node int32) ([]kmsg.DescribeCon
 		return nil, adminclient.ErrMissingResult
 	}
 	r := &resp.Resources[0]
-	return r.Configs, brokerRejection(r.ErrorCode, r.ErrorMessage)
+	return r.Configs, adminclient.ResponseError(r.ErrorCode, r.ErrorMessage)
 }
 
 // hasNoEffect reports whether a setting exists only for compatibility with Kafka. Some, such as

@@ -114,7 +114,7 @@ func listProducers(c *call) (any, error) {
 	var missing adminclient.Failures
 	producers, total, err := l.ProducerPage(c.ctx, partitions, p.offset, p.limit, &missing)
 	if err != nil {
-		return nil, rejection(kerr.TopicAuthorizationFailed, "not authorized: listing producers needs READ on the topic")
+		return nil, err
 	}
 	return producerList{producers, total, warnings(missing.Summary())}, nil
 }
@@ -148,7 +148,7 @@ func topicLookupError(name string, err error) error {
 	case errors.Is(err, kerr.UnknownTopicOrPartition):
 		err = rejection(kerr.UnknownTopicOrPartition, "topic "+name+" does not exist")
 	case errors.Is(err, kerr.TopicAuthorizationFailed):
-		err = rejection(kerr.TopicAuthorizationFailed, "not authorized: the operation needs DESCRIBE on the topic")
+		err = adminclient.AboutTopic(err, kmsg.ACLOperationDescribe, name)
 	case errors.Is(err, kerr.LeaderNotAvailable):
 		err = rejection(kerr.LeaderNotAvailable, "the node cannot confirm at the moment whether topic "+name+" exists")
 	case err != nil:
@@ -190,10 +190,8 @@ func rejection(code *kerr.Error, message string) error {
 	return newError(statusOf(code), code.Message, "%s", message)
 }
 
-// brokerRejection returns the error of a response, with the broker's message, or nil.
-func brokerRejection(code int16, message *string) error {
-	if code == 0 || message == nil {
-		return kerr.ErrorForCode(code)
-	}
-	return rejection(kerr.TypedErrorForCode(code), *message)
+// topicRejection returns the error of a request that needs op on a topic, with the broker's message,
+// or nil.
+func topicRejection(code int16, message *string, op kmsg.ACLOperation, topic string) error {
+	return adminclient.AboutTopic(adminclient.ResponseError(code, message), op, topic)
 }

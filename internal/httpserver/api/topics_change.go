@@ -54,7 +54,7 @@ func createTopic(c *call) (any, error) {
 		return nil, fmt.Errorf("the topic may or may not be created: %w", err)
 	}
 	row := resp.Topics[0]
-	if err := brokerRejection(row.ErrorCode, row.ErrorMessage); err != nil {
+	if err := topicRejection(row.ErrorCode, row.ErrorMessage, kmsg.ACLOperationCreate, body.Topic); err != nil {
 		return nil, err
 	}
 	created := createdTopic{Topic: row.Topic, ID: adminclient.FormatTopicID(row.TopicID)}
@@ -89,7 +89,7 @@ func deleteTopic(c *call) (any, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the topic may or may not be deleted: %w", err)
 	}
-	if err := brokerRejection(resp.Topics[0].ErrorCode, resp.Topics[0].ErrorMessage); err != nil {
+	if err := topicRejection(resp.Topics[0].ErrorCode, resp.Topics[0].ErrorMessage, kmsg.ACLOperationDelete, name); err != nil {
 		return nil, err
 	}
 	return deletedTopic{name, true}, nil
@@ -109,7 +109,7 @@ func (c *call) topicIDParam(name string) (id [16]byte, err error) {
 	switch row, err := c.topicMetadata(kmsg.MetadataRequestTopic{TopicID: id}); {
 	case errors.Is(err, kerr.UnknownTopicID):
 	case err != nil:
-		return id, fmt.Errorf("the topic was not deleted: look up its ID: %w", err)
+		return id, fmt.Errorf("the topic was not deleted: look up its ID: %w", adminclient.AboutTopic(err, kmsg.ACLOperationDelete, name))
 	case *row.Topic != name:
 		return id, rejection(kerr.UnknownTopicID, "topic "+name+" does not have the ID "+text)
 	}

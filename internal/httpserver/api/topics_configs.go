@@ -68,7 +68,7 @@ func alterTopicConfigs(c *call) (any, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the settings may or may not be changed: %w", err)
 	}
-	if err := brokerRejection(resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage); err != nil {
+	if err := topicRejection(resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage, kmsg.ACLOperationAlterConfigs, name); err != nil {
 		return nil, err
 	}
 	// From here on, an error would suggest that nothing has changed.
@@ -101,7 +101,7 @@ func (c *call) topicConfigs(ctx context.Context, topics, names []string) admincl
 		}
 		got := make(adminclient.Results[string, []topicConfig], len(page))
 		for _, topic := range resp.Resources {
-			r := adminclient.Result[[]topicConfig]{Err: brokerRejection(topic.ErrorCode, topic.ErrorMessage)}
+			r := adminclient.Result[[]topicConfig]{Err: topicRejection(topic.ErrorCode, topic.ErrorMessage, kmsg.ACLOperationDescribeConfigs, topic.ResourceName)}
 			for _, s := range topic.Configs {
 				r.Value = append(r.Value, topicConfig{s.Name, s.Value, s.Source.String(), s.Source == kmsg.ConfigSourceDefaultConfig, s.ReadOnly, s.Documentation})
 			}

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/keylookup"
@@ -21,7 +22,7 @@ func lookUpKey(c *call) (any, error) {
 	yield := c.api.clients.turns.Contended
 	found, err := keylookup.FindOrYield(c.ctx, c.client, topic, key, yield)
 	if err != nil {
-		return nil, lookupError(err)
+		return nil, lookupError(adminclient.AboutTopic(err, kmsg.ACLOperationRead, topic))
 	}
 
 	holders := newReading(topic, "by idempotency key")

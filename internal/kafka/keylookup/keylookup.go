@@ -26,6 +26,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/panics"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
@@ -57,7 +58,9 @@ var (
 // deniedError is TOPIC_AUTHORIZATION_FAILED with the right that is missing.
 type deniedError struct{}
 
-func (deniedError) Error() string { return "the ACLs do not allow READ on the topic" }
+func (deniedError) Error() string {
+	return adminapi.Needs(kmsg.ACLOperationRead, kmsg.ACLResourceTypeTopic)
+}
 func (deniedError) Unwrap() error { return kerr.TopicAuthorizationFailed }
 
 // Holder is a partition that holds the key.

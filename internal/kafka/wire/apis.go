@@ -146,7 +146,7 @@ var apis = [...]*api{
 		request: layout{text.upTo(3), fixed(1).from(1), entries[string](name).from(4)},
 		rejection: layout{
 			throttle.from(1), errorCode.upTo(3), nullText.in(1, 3), unknown(4).upTo(3), emptyText.upTo(3), unknown(4).upTo(3),
-			rows(name, unknown(4), emptyText, unknown(4), errorCode, nullText).from(4),
+			rows(name, unknown(4), emptyText, unknown(4), errorCode, errorMessage).from(4),
 		},
 	},
 	kmsg.JoinGroup: {
@@ -172,7 +172,7 @@ var apis = [...]*api{
 	kmsg.DescribeGroups: {
 		name: "DescribeGroups", min: 0, max: 6, flexible: 5, bytesMax: FrameBytesMax,
 		request:   layout{entries[string](name), fixed(1).from(3)},
-		rejection: layout{throttle.from(1), rows(errorCode, nullText.from(6), name, emptyText, emptyText, emptyText, emptyArray, noOperations.from(3))},
+		rejection: layout{throttle.from(1), rows(errorCode, errorMessage.from(6), name, emptyText, emptyText, emptyText, emptyArray, noOperations.from(3))},
 	},
 	kmsg.ListGroups: {
 		name: "ListGroups", min: 0, max: 5, flexible: 3, bytesMax: shortBytesMax,
@@ -197,12 +197,12 @@ var apis = [...]*api{
 				details[kmsg.CreateTopicsRequestTopicConfig](text, text)),
 			fixed(4), fixed(1).from(1),
 		},
-		rejection: layout{throttle.from(2), rows(name, zeros(16).from(7), errorCode, nullText.from(1), unknown(6).from(5), emptyArray.from(5))},
+		rejection: layout{throttle.from(2), rows(name, zeros(16).from(7), errorCode, errorMessage.from(1), unknown(6).from(5), emptyArray.from(5))},
 	},
 	kmsg.DeleteTopics: {
 		name: "DeleteTopics", min: 0, max: 6, flexible: 4, bytesMax: FrameBytesMax,
 		request:   layout{entries[string](name).upTo(5), entries[kmsg.DeleteTopicsRequestTopic](name, topicID).from(6), fixed(4)},
-		rejection: layout{throttle.from(1), rows(name, topicID.from(6), errorCode, nullText.from(5))},
+		rejection: layout{throttle.from(1), rows(name, topicID.from(6), errorCode, errorMessage.from(5))},
 	},
 	kmsg.DeleteRecords: {
 		name: "DeleteRecords", min: 0, max: 2, flexible: 2, bytesMax: FrameBytesMax,
@@ -249,22 +249,22 @@ var apis = [...]*api{
 	kmsg.DescribeACLs: {
 		name: "DescribeAcls", min: 0, max: 3, flexible: 2, bytesMax: shortBytesMax,
 		request:   acl,
-		rejection: layout{throttle, errorCode, nullText, emptyArray},
+		rejection: layout{throttle, errorCode, errorMessage, emptyArray},
 	},
 	kmsg.CreateACLs: {
 		name: "CreateAcls", min: 0, max: 3, flexible: 2, bytesMax: FrameBytesMax,
 		request:   layout{entries[kmsg.CreateACLsRequestCreation](acl...)},
-		rejection: layout{throttle, rows(errorCode, nullText)},
+		rejection: layout{throttle, rows(errorCode, errorMessage)},
 	},
 	kmsg.DeleteACLs: {
 		name: "DeleteAcls", min: 0, max: 3, flexible: 2, bytesMax: FrameBytesMax,
 		request:   layout{entries[kmsg.DeleteACLsRequestFilter](acl...)},
-		rejection: layout{throttle, rows(errorCode, nullText, emptyArray)},
+		rejection: layout{throttle, rows(errorCode, errorMessage, emptyArray)},
 	},
 	kmsg.DescribeConfigs: {
 		name: "DescribeConfigs", min: 0, max: 4, flexible: 4, bytesMax: FrameBytesMax,
 		request:   layout{entries[kmsg.DescribeConfigsRequestResource](resourceType, name, details[string](text)), fixed(1).from(1), fixed(1).from(3)},
-		rejection: layout{throttle, rows(errorCode, nullText, resourceType, name, emptyArray)},
+		rejection: layout{throttle, rows(errorCode, errorMessage, resourceType, name, emptyArray)},
 	},
 	kmsg.AlterConfigs: {
 		name: "AlterConfigs", min: 0, max: 2, flexible: 2, bytesMax: FrameBytesMax,
@@ -272,7 +272,7 @@ var apis = [...]*api{
 			entries[kmsg.AlterConfigsRequestResource](resourceType, name, details[kmsg.AlterConfigsRequestResourceConfig](text, text)),
 			fixed(1),
 		},
-		rejection: layout{throttle, rows(errorCode, nullText, resourceType, name)},
+		rejection: layout{throttle, rows(errorCode, errorMessage, resourceType, name)},
 	},
 	kmsg.AlterReplicaLogDirs: {
 		name: "AlterReplicaLogDirs", min: 1, max: 2, flexible: 2, bytesMax: FrameBytesMax,
@@ -288,7 +288,7 @@ var apis = [...]*api{
 	kmsg.SASLAuthenticate: {
 		name: "SaslAuthenticate", min: 0, max: 2, flexible: 2, bytesMax: shortBytesMax,
 		request:   layout{blob},
-		rejection: layout{errorCode, nullText, emptyArray, zeros(8).from(1)},
+		rejection: layout{errorCode, errorMessage, emptyArray, zeros(8).from(1)},
 	},
 	kmsg.CreatePartitions: {
 		name: "CreatePartitions", min: 0, max: 3, flexible: 2, bytesMax: FrameBytesMax,
@@ -296,17 +296,17 @@ var apis = [...]*api{
 			entries[kmsg.CreatePartitionsRequestTopic](name, fixed(4), details[kmsg.CreatePartitionsRequestTopicAssignment](details[int32](fixed(4)))),
 			fixed(5),
 		},
-		rejection: layout{throttle, rows(name, errorCode, nullText)},
+		rejection: layout{throttle, rows(name, errorCode, errorMessage)},
 	},
 	kmsg.DeleteGroups: {
 		name: "DeleteGroups", min: 0, max: 3, flexible: 2, bytesMax: FrameBytesMax,
 		request:   layout{entries[string](name)},
-		rejection: layout{throttle, rows(name, errorCode, nullText.from(3))},
+		rejection: layout{throttle, rows(name, errorCode, errorMessage.from(3))},
 	},
 	kmsg.ElectLeaders: {
 		name: "ElectLeaders", min: 0, max: 2, flexible: 2, bytesMax: FrameBytesMax,
 		request:   layout{fixed(1).from(1), entries[kmsg.ElectLeadersRequestTopic](name, entries[int32](index)), fixed(4)},
-		rejection: layout{throttle, errorCode.from(1), rows(name, rows(index, errorCode, nullText))},
+		rejection: layout{throttle, errorCode.from(1), rows(name, rows(index, errorCode, errorMessage))},
 	},
 	kmsg.IncrementalAlterConfigs: {
 		name: "IncrementalAlterConfigs", min: 0, max: 1, flexible: 1, bytesMax: FrameBytesMax,
@@ -315,7 +315,7 @@ var apis = [...]*api{
 				details[kmsg.IncrementalAlterConfigsRequestResourceConfig](text, fixed(1), text)),
 			fixed(1),
 		},
-		rejection: layout{throttle, rows(errorCode, nullText, resourceType, name)},
+		rejection: layout{throttle, rows(errorCode, errorMessage, resourceType, name)},
 	},
 	kmsg.AlterPartitionAssignments: {
 		name: "AlterPartitionReassignments", min: 0, max: 1, flexible: 0, bytesMax: FrameBytesMax,
@@ -324,12 +324,12 @@ var apis = [...]*api{
 			entries[kmsg.AlterPartitionAssignmentsRequestTopic](name,
 				entries[kmsg.AlterPartitionAssignmentsRequestTopicPartition](index, details[int32](fixed(4)))),
 		},
-		rejection: layout{throttle, zeros(1).from(1), errorCode, nullText, rows(name, rows(index, errorCode, nullText))},
+		rejection: layout{throttle, zeros(1).from(1), errorCode, errorMessage, rows(name, rows(index, errorCode, errorMessage))},
 	},
 	kmsg.ListPartitionReassignments: {
 		name: "ListPartitionReassignments", min: 0, max: 0, flexible: 0, bytesMax: FrameBytesMax,
 		request:   layout{fixed(4), entries[kmsg.ListPartitionReassignmentsRequestTopic](name, entries[int32](index))},
-		rejection: layout{throttle, errorCode, nullText, emptyArray},
+		rejection: layout{throttle, errorCode, errorMessage, emptyArray},
 	},
 	kmsg.OffsetDelete: {
 		name: "OffsetDelete", min: 0, max: 0, flexible: 1, bytesMax: FrameBytesMax, // no served version is flexible
@@ -339,7 +339,7 @@ var apis = [...]*api{
 	kmsg.DescribeClientQuotas: {
 		name: "DescribeClientQuotas", min: 0, max: 1, flexible: 1, bytesMax: shortBytesMax,
 		request:   layout{entries[kmsg.DescribeClientQuotasRequestComponent](text, fixed(1), text), fixed(1)},
-		rejection: layout{throttle, errorCode, nullText, emptyArray},
+		rejection: layout{throttle, errorCode, errorMessage, emptyArray},
 	},
 	kmsg.AlterClientQuotas: {
 		name: "AlterClientQuotas", min: 0, max: 1, flexible: 1, bytesMax: FrameBytesMax,
@@ -349,12 +349,12 @@ var apis = [...]*api{
 				details[kmsg.AlterClientQuotasRequestEntryOp](text, fixed(9))),
 			fixed(1),
 		},
-		rejection: layout{throttle, rows(errorCode, nullText, rows(entityType, name))},
+		rejection: layout{throttle, rows(errorCode, errorMessage, rows(entityType, name))},
 	},
 	kmsg.DescribeUserSCRAMCredentials: {
 		name: "DescribeUserScramCredentials", min: 0, max: 0, flexible: 0, bytesMax: FrameBytesMax,
 		request:   layout{entries[kmsg.DescribeUserSCRAMCredentialsRequestUser](name)},
-		rejection: layout{throttle, errorCode, nullText, emptyArray},
+		rejection: layout{throttle, errorCode, errorMessage, emptyArray},
 	},
 	kmsg.AlterUserSCRAMCredentials: {
 		name: "AlterUserScramCredentials", min: 0, max: 0, flexible: 0, bytesMax: FrameBytesMax,
@@ -362,32 +362,32 @@ var apis = [...]*api{
 			entries[kmsg.AlterUserSCRAMCredentialsRequestDeletion](name, fixed(1)),
 			entries[kmsg.AlterUserSCRAMCredentialsRequestUpsertion](name, fixed(5), blob, blob),
 		},
-		rejection: layout{throttle, rows(name, errorCode, nullText)},
+		rejection: layout{throttle, rows(name, errorCode, errorMessage)},
 	},
 	kmsg.DescribeQuorum: {
 		name: "DescribeQuorum", min: 0, max: 2, flexible: 0, bytesMax: shortBytesMax,
 		request:   layout{entries[kmsg.DescribeQuorumRequestTopic](name, entries[kmsg.DescribeQuorumRequestTopicPartition](index))},
-		rejection: layout{errorCode, nullText.from(2), emptyArray, emptyArray.from(2)},
+		rejection: layout{errorCode, errorMessage.from(2), emptyArray, emptyArray.from(2)},
 	},
 	kmsg.UpdateFeatures: {
 		name: "UpdateFeatures", min: 0, max: 2, flexible: 0, bytesMax: shortBytesMax,
 		request:   layout{fixed(4), entries[kmsg.UpdateFeaturesRequestFeatureUpdate](name, fixed(3)), fixed(1).from(1)},
-		rejection: layout{throttle, errorCode, nullText, emptyArray.upTo(1)},
+		rejection: layout{throttle, errorCode, errorMessage, emptyArray.upTo(1)},
 	},
 	kmsg.DescribeCluster: {
 		name: "DescribeCluster", min: 0, max: 2, flexible: 0, bytesMax: shortBytesMax,
 		request:   layout{fixed(1), fixed(1).from(1), fixed(1).from(2)},
-		rejection: layout{throttle, errorCode, nullText, zeros(1).from(1), emptyText, unknown(4), emptyArray, noOperations},
+		rejection: layout{throttle, errorCode, errorMessage, zeros(1).from(1), emptyText, unknown(4), emptyArray, noOperations},
 	},
 	kmsg.DescribeProducers: {
 		name: "DescribeProducers", min: 0, max: 0, flexible: 0, bytesMax: FrameBytesMax,
 		request:   layout{entries[kmsg.DescribeProducersRequestTopic](name, entries[int32](index))},
-		rejection: layout{throttle, rows(name, rows(index, errorCode, nullText, emptyArray))},
+		rejection: layout{throttle, rows(name, rows(index, errorCode, errorMessage, emptyArray))},
 	},
 	kmsg.UnregisterBroker: {
 		name: "UnregisterBroker", min: 0, max: 0, flexible: 0, bytesMax: shortBytesMax,
 		request:   layout{fixed(4)},
-		rejection: layout{throttle, errorCode, nullText},
+		rejection: layout{throttle, errorCode, errorMessage},
 	},
 	kmsg.DescribeTransactions: {
 		name: "DescribeTransactions", min: 0, max: 0, flexible: 0, bytesMax: FrameBytesMax,
@@ -405,12 +405,12 @@ var apis = [...]*api{
 			text, text, fixed(4), text, text, fixed(4), details[string](text), text.from(1), text,
 			entries[kmsg.ConsumerGroupHeartbeatRequestTopic](topicID, entries[int32](index)),
 		},
-		rejection: layout{throttle, errorCode, nullText, nullText, zeros(8), unknown(1)},
+		rejection: layout{throttle, errorCode, errorMessage, nullText, zeros(8), unknown(1)},
 	},
 	kmsg.ConsumerGroupDescribe: {
 		name: "ConsumerGroupDescribe", min: 0, max: 1, flexible: 0, bytesMax: FrameBytesMax,
 		request:   layout{entries[string](name), fixed(1)},
-		rejection: layout{throttle, rows(errorCode, nullText, name, emptyText, zeros(8), emptyText, emptyArray, noOperations)},
+		rejection: layout{throttle, rows(errorCode, errorMessage, name, emptyText, zeros(8), emptyText, emptyArray, noOperations)},
 	},
 	kmsg.ListConfigResources: {
 		name: "ListConfigResources", min: 0, max: 1, flexible: 0, bytesMax: shortBytesMax,
@@ -425,12 +425,12 @@ var apis = [...]*api{
 	kmsg.ShareGroupHeartbeat: {
 		name: "ShareGroupHeartbeat", min: 1, max: 1, flexible: 0, bytesMax: FrameBytesMax,
 		request:   layout{text, text, fixed(4), text, entries[string](text)},
-		rejection: layout{throttle, errorCode, nullText, nullText, zeros(8), unknown(1)},
+		rejection: layout{throttle, errorCode, errorMessage, nullText, zeros(8), unknown(1)},
 	},
 	kmsg.ShareGroupDescribe: {
 		name: "ShareGroupDescribe", min: 1, max: 1, flexible: 0, bytesMax: FrameBytesMax,
 		request:   layout{entries[string](name), fixed(1)},
-		rejection: layout{throttle, rows(errorCode, nullText, name, emptyText, zeros(8), emptyText, emptyArray, noOperations)},
+		rejection: layout{throttle, rows(errorCode, errorMessage, name, emptyText, zeros(8), emptyText, emptyArray, noOperations)},
 	},
 	kmsg.ShareFetch: {
 		name: "ShareFetch", min: 1, max: 2, flexible: 0, bytesMax: FrameBytesMax,
@@ -440,7 +440,7 @@ var apis = [...]*api{
 				details[kmsg.ShareFetchRequestTopicPartitionAcknowledgementBatch](fixed(16), details[int8](fixed(1))))),
 			entries[kmsg.ShareFetchRequestForgottenTopicsData](topicID, entries[int32](index)),
 		},
-		rejection: layout{throttle, errorCode, nullText, zeros(4), emptyArray, emptyArray},
+		rejection: layout{throttle, errorCode, errorMessage, zeros(4), emptyArray, emptyArray},
 	},
 	kmsg.ShareAcknowledge: {
 		name: "ShareAcknowledge", min: 1, max: 2, flexible: 0, bytesMax: FrameBytesMax,
@@ -449,13 +449,13 @@ var apis = [...]*api{
 			entries[kmsg.ShareAcknowledgeRequestTopic](topicID, entries[kmsg.ShareAcknowledgeRequestTopicPartition](index,
 				details[kmsg.ShareAcknowledgeRequestTopicPartitionAcknowledgementBatch](fixed(16), details[int8](fixed(1))))),
 		},
-		rejection: layout{throttle, errorCode, nullText, zeros(4).from(2), emptyArray, emptyArray},
+		rejection: layout{throttle, errorCode, errorMessage, zeros(4).from(2), emptyArray, emptyArray},
 	},
 	kmsg.DescribeShareGroupOffsets: {
 		name: "DescribeShareGroupOffsets", min: 0, max: 1, flexible: 0, bytesMax: FrameBytesMax,
 		request: layout{entries[kmsg.DescribeShareGroupOffsetsRequestGroup](name,
 			entries[kmsg.DescribeShareGroupOffsetsRequestGroupTopic](name, entries[int32](index)))},
-		rejection: layout{throttle, rows(name, emptyArray, errorCode, nullText)},
+		rejection: layout{throttle, rows(name, emptyArray, errorCode, errorMessage)},
 	},
 	kmsg.AlterShareGroupOffsets: {
 		name: "AlterShareGroupOffsets", min: 0, max: 0, flexible: 0, bytesMax: FrameBytesMax,
@@ -463,11 +463,11 @@ var apis = [...]*api{
 			text,
 			entries[kmsg.AlterShareGroupOffsetsRequestTopic](name, entries[kmsg.AlterShareGroupOffsetsRequestTopicPartition](index, fixed(8))),
 		},
-		rejection: layout{throttle, errorCode, nullText, emptyArray},
+		rejection: layout{throttle, errorCode, errorMessage, emptyArray},
 	},
 	kmsg.DeleteShareGroupOffsets: {
 		name: "DeleteShareGroupOffsets", min: 0, max: 0, flexible: 0, bytesMax: FrameBytesMax,
 		request:   layout{text, entries[kmsg.DeleteShareGroupOffsetsRequestTopic](name)},
-		rejection: layout{throttle, errorCode, nullText, emptyArray},
+		rejection: layout{throttle, errorCode, errorMessage, emptyArray},
 	},
 }

@@ -79,7 +79,7 @@ func FuzzDecode(f *testing.F) {
 			if err != nil {
 				return
 			}
-			if n, _ := p.RejectionSize(body); n != len(p.AppendRejection(nil, body, 42)) {
+			if n, _ := p.RejectionSize(body, "why"); n != len(p.AppendRejection(nil, body, 42, "why")) {
 				t.Errorf("%s v%d: the rejection does not have its announced size %d", s.key, version, n)
 			}
 			n := allocated(func() { err = p.Decode(req, body) })

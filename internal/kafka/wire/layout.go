@@ -44,7 +44,8 @@ const (
 	roleIndex
 	roleResourceType
 	roleEntries
-	roleCode // only in responses
+	roleCode    // only in responses
+	roleMessage // likewise
 	roles
 )
 
@@ -67,6 +68,7 @@ var (
 var (
 	errorCode    = field{role: roleCode}.from(0)
 	throttle     = zeros(4)
+	errorMessage = field{role: roleMessage}.from(0)
 	nullText     = constant([]byte{0xff, 0xff}, []byte{0})
 	emptyText    = constant([]byte{0, 0}, []byte{1})
 	emptyArray   = constant([]byte{0, 0, 0, 0}, []byte{1}) // or empty bytes

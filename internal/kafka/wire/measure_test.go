@@ -157,11 +157,11 @@ func TestRejectionsMatchKmsg(t *testing.T) {
 	eachVersion(func(p Prefix) {
 		req := filler{2, 3, "name", true}.request(p.Key, p.Version)
 		body := req.AppendTo(nil)
-		size, ok := p.RejectionSize(body)
+		size, ok := p.RejectionSize(body, "why")
 		if want := p.Key != Key(kmsg.DescribeLogDirs) || p.Version >= 3; ok != want {
 			t.Errorf("%s v%d: has a rejection = %v, want %v", p.Key, p.Version, ok, want)
 		}
-		encoded, resp := p.AppendRejection(nil, body, 42), req.ResponseKind()
+		encoded, resp := p.AppendRejection(nil, body, 42, "why"), req.ResponseKind()
 		if err := resp.ReadFrom(encoded); err != nil || len(encoded) != size || !bytes.Equal(resp.AppendTo(nil), encoded) {
 			t.Errorf("%s v%d: rejection of size %d = %x, %v; kmsg encodes %x", p.Key, p.Version, size, encoded, err, resp.AppendTo(nil))
 		}
@@ -178,7 +178,7 @@ func TestRejectionsMatchKmsg(t *testing.T) {
 		})
 		// The code is in the response itself, in each entry, or in each partition of each topic.
 		want := []int{2, 2 * 3}
-		if _, whole := p.RejectionSize(nil); whole && p.Key == KeyMetadata {
+		if _, whole := p.RejectionSize(nil, "why"); whole && p.Key == KeyMetadata {
 			want = []int{1 + 2} // the Java client ignores the code of the response itself
 		} else if whole && (p.Key == Key(kmsg.ElectLeaders) || p.Key == Key(kmsg.AlterPartitionAssignments)) {
 			want = []int{1 + 2*3} // as in Kafka

@@ -1,21 +1,26 @@
 package wire
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+)
 
 // RejectionSize returns the size in bytes of the response body that AppendRejection appends. It
 // returns false if there is no such response: the version has no field for the error, or it has one
 // for each entry and body has no entries. A body that was not read is nil; any other must be
 // well-formed according to Measure.
-func (p Prefix) RejectionSize(body []byte) (int, bool) {
-	w := rejectionWriter{Prefix: p, dry: true}
+func (p Prefix) RejectionSize(body []byte, message string) (int, bool) {
+	w := rejectionWriter{Prefix: p, message: message, dry: true}
 	w.response(body)
 	return w.size, w.codes > 0
 }
 
 // AppendRejection appends the body of a response that reports code for the whole request, or else
 // for each of its entries. It does not decode the request, so it serves requests above the limits.
-func (p Prefix) AppendRejection(dst, body []byte, code int16) []byte {
-	w := rejectionWriter{Prefix: p, dst: dst}
+// message may be empty. Only the first entry gets it, so that a request cannot inflate the response.
+func (p Prefix) AppendRejection(dst, body []byte, code int16, message string) []byte {
+	w := rejectionWriter{Prefix: p, message: message, dst: dst}
 	binary.BigEndian.PutUint16(w.code[:], uint16(code))
 	w.response(body)
 	return w.dst
@@ -25,7 +30,8 @@ func (p Prefix) AppendRejection(dst, body []byte, code int16) []byte {
 type rejectionWriter struct {
 	Prefix
 	code        [2]byte
-	dry         bool // only count
+	message     string // emptied once it is written
+	dry         bool   // only count
 	dst         []byte
 	size, codes int
 }
@@ -40,6 +46,20 @@ func (w *rejectionWriter) write(b []byte) {
 	if !w.dry {
 		w.dst = append(w.dst, b...)
 	}
+}
+
+func (w *rejectionWriter) writeMessage(flexible bool) {
+	switch {
+	case w.message == "" && flexible:
+		w.write(nullText.compact)
+	case w.message == "":
+		w.write(nullText.classic)
+	case flexible:
+		w.write(kbin.AppendCompactString(nil, w.message))
+	default:
+		w.write(kbin.AppendString(nil, w.message))
+	}
+	w.message = ""
 }
 
 // element reads one element of a request's array. It returns the element's fields by role, and the
@@ -73,6 +93,8 @@ func (w *rejectionWriter) row(s *scanner, array *field, response layout) {
 		case f.role == roleCode:
 			w.write(w.code[:])
 			w.codes++
+		case f.role == roleMessage:
+			w.writeMessage(s.flexible)
 		case f.role != roleNone:
 			w.write(encoded[f.role])
 		case s.flexible:

@@ -232,7 +232,7 @@ func (q *Queue) planSources(ctx context.Context, p *plan, topics []string) error
 	for _, topic := range p.sources {
 		own := configs[topic.Topic]
 		if own.Err != nil {
-			return topicError(own.Err, "describe_configs", topic.Topic, "read the settings of")
+			return topicError(own.Err, kmsg.ACLOperationDescribeConfigs, topic.Topic, "read the settings of")
 		}
 		n, _ := strconv.Atoi(own.Value[minInSyncSetting]) // 0 for the default
 		minInSync = max(minInSync, n)
@@ -359,7 +359,7 @@ func (q *Queue) checkOwner(ctx context.Context, p *plan, sources []string) error
 	case !setsTopic && !setsCopy:
 		return nil
 	case p.group.hidden:
-		return errorOf(kerr.TopicAuthorizationFailed, "not authorized: dead letters need READ on all topics to which the workers subscribe")
+		return errorOf(kerr.TopicAuthorizationFailed, "not authorized: this needs READ on each topic to which the workers subscribe, for their dead letters")
 	}
 
 	topics := slices.Concat(sources, known, []string{RetryTopic(q.Group)})
@@ -386,7 +386,7 @@ func (q *Queue) checkReadable(ctx context.Context, topics []string) error {
 
 	for _, topic := range resp.Topics {
 		if topic.Topic != nil && topic.AuthorizedOperations&(1<<kmsg.ACLOperationRead) == 0 {
-			return topicError(kerr.TopicAuthorizationFailed, "read", *topic.Topic, "")
+			return topicError(kerr.TopicAuthorizationFailed, kmsg.ACLOperationRead, *topic.Topic, "")
 		}
 	}
 	return nil
@@ -412,10 +412,10 @@ func (q *Queue) alterGroup(ctx context.Context, set map[string]string, dryRun bo
 	err := q.Client.AlterGroupConfigs(ctx, q.Group, set, nil, dryRun)
 
 	// The broker writes dead letters with the rights of the user that has configured them.
-	if denied := adminclient.DeniedNames(err, kerr.TopicAuthorizationFailed); len(denied) > 0 {
-		return topicError(err, "write", denied[0], "")
+	if errors.Is(err, kerr.TopicAuthorizationFailed) {
+		return err
 	}
-	return q.groupError(err, "alter_configs", "configure")
+	return q.groupError(err, kmsg.ACLOperationAlterConfigs, "configure")
 }
 
 // addTopic creates one of the queue's topics.
@@ -448,7 +448,7 @@ func (q *Queue) storePositions(ctx context.Context, sources []kadm.TopicDetail, 
 		return found.Value, found.Err
 	})
 	if err != nil {
-		return 0, topicError(err, "describe", name, "get the metadata of")
+		return 0, topicError(err, kmsg.ACLOperationDescribe, name, "get the metadata of")
 	}
 
 	has, err := q.positions(ctx)
@@ -475,9 +475,9 @@ func (q *Queue) storePositions(ctx context.Context, sources []kadm.TopicDetail, 
 		case errors.Is(err, kerr.PolicyViolation):
 			q.warnf("the group has no start offsets in %s yet: %v", topic.Topic, err)
 		case errors.Is(err, kerr.GroupAuthorizationFailed):
-			return stored, q.groupError(err, "read", "")
+			return stored, q.groupError(err, kmsg.ACLOperationRead, "")
 		case err != nil:
-			return stored, topicError(err, "read", topic.Topic, "store the start offsets in")
+			return stored, topicError(err, kmsg.ACLOperationRead, topic.Topic, "store the start offsets in")
 		}
 	}
 	return stored, nil
@@ -490,7 +490,7 @@ func (q *Queue) positions(ctx context.Context) (map[adminclient.TopicPartition]b
 	for _, p := range found.Value {
 		has[adminclient.TopicPartition{Topic: p.Topic, Partition: p.Partition}] = p.HasOffset()
 	}
-	return has, q.groupError(found.Err, "describe", "get the start offsets of")
+	return has, q.groupError(found.Err, kmsg.ACLOperationDescribe, "get the start offsets of")
 }
 
 // topicsOf returns the sorted topics in which a group has a start offset.
@@ -522,7 +522,7 @@ func (q *Queue) startOffsets(ctx context.Context, topic kadm.TopicDetail, partit
 	starts := make([]adminclient.ResetPartition, len(partitions))
 	for i, at := range partitions {
 		if err := cmp.Or(ends[at].Err, found[at].Err); err != nil {
-			return nil, topicError(err, "describe", at.Topic, "get the offsets of")
+			return nil, topicError(err, kmsg.ACLOperationDescribe, at.Topic, "get the offsets of")
 		}
 		starts[i] = adminclient.ResetPartition{Topic: at.Topic, Partition: at.Partition, New: found[at].Value}
 		if starts[i].New < 0 {

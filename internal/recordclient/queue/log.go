@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/recordclient"
@@ -20,9 +21,9 @@ func (l *topicLog) partitions() int32 { return int32(len(l.Leaders)) }
 
 func (l *topicLog) span(ctx context.Context, partition int32) (recordclient.Span, error) {
 	span, err := l.Span(ctx, partition)
-	return span, topicError(err, "describe", l.Name, "get the offsets of")
+	return span, topicError(err, kmsg.ACLOperationDescribe, l.Name, "get the offsets of")
 }
 
 func (l *topicLog) read(ctx context.Context, span *recordclient.Span, visit func(*record.Record) bool) error {
-	return topicError(l.Read(ctx, span, visit), "read", l.Name, "read")
+	return topicError(l.Read(ctx, span, visit), kmsg.ACLOperationRead, l.Name, "read")
 }

@@ -22,11 +22,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/settings"
@@ -60,27 +60,13 @@ func errorOf(kind error, format string, args ...any) error {
 	return adminclient.WithMessage(kind, fmt.Sprintf(format, args...))
 }
 
-// DeniedError names the right that the caller lacks. It wraps Kafka's error.
-type DeniedError struct {
-	// Operation is an operation of an ACL, such as "read", and Resource is "topic" or "group".
-	Operation, Resource, Name string
-
-	code error
-}
-
-func (e *DeniedError) Error() string {
-	return fmt.Sprintf("not authorized: this needs %s on the %s %q", strings.ToUpper(e.Operation), e.Resource, e.Name)
-}
-
-func (e *DeniedError) Unwrap() error { return e.code }
-
 // topicError explains the error, if any, of a request that needs an operation on a topic.
-func topicError(err error, operation, topic, doing string) error {
+func topicError(err error, op kmsg.ACLOperation, topic, doing string) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, kerr.TopicAuthorizationFailed):
-		return &DeniedError{Operation: operation, Resource: "topic", Name: topic, code: kerr.TopicAuthorizationFailed}
+		return adminclient.Denied(op, kmsg.ACLResourceTypeTopic, topic)
 	case errors.Is(err, recordclient.ErrNoTopic), errors.Is(err, recordclient.ErrRecreated), errors.Is(err, recordclient.ErrKeysChanged):
 		err = errorOf(ErrUnsuitable, "%v", err)
 	}
@@ -88,12 +74,12 @@ func topicError(err error, operation, topic, doing string) error {
 }
 
 // groupError is topicError for the group.
-func (q *Queue) groupError(err error, operation, doing string) error {
+func (q *Queue) groupError(err error, op kmsg.ACLOperation, doing string) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, kerr.GroupAuthorizationFailed):
-		return &DeniedError{Operation: operation, Resource: "group", Name: q.Group, code: kerr.GroupAuthorizationFailed}
+		return adminclient.Denied(op, kmsg.ACLResourceTypeGroup, q.Group)
 	}
 	return fmt.Errorf("%s the group: %w", doing, adminclient.Simplify(err))
 }
@@ -125,7 +111,7 @@ func (q *Queue) describeGroup(ctx context.Context) (group, error) {
 	switch {
 	case !g.exists:
 	case described.Err != nil && !g.hidden:
-		return g, q.groupError(described.Err, "describe", "describe")
+		return g, q.groupError(described.Err, kmsg.ACLOperationDescribe, "describe")
 	case !described.Value.IsShare():
 		return g, errorOf(ErrUnsuitable, "it is a consumer group, and a name cannot also belong to a share group")
 	}
@@ -137,7 +123,7 @@ func (q *Queue) describeGroup(ctx context.Context) (group, error) {
 			g.own[config.Name] = config.Value
 		}
 	}
-	return g, q.groupError(err, "describe_configs", "read the settings of")
+	return g, q.groupError(err, kmsg.ACLOperationDescribeConfigs, "read the settings of")
 }
 
 // warnUnlessSubscribed warns if the group has members, and none of them would get a retried record.
@@ -159,14 +145,14 @@ func (q *Queue) findTopic(ctx context.Context, name string) (_ kadm.TopicDetail,
 	if errors.Is(found.Err, kerr.UnknownTopicOrPartition) {
 		return found.Value, false, nil
 	}
-	return found.Value, found.Err == nil, topicError(found.Err, "describe", name, "get the metadata of")
+	return found.Value, found.Err == nil, topicError(found.Err, kmsg.ACLOperationDescribe, name, "get the metadata of")
 }
 
 // topicSettings returns the effective settings of a topic, and fails for a mirror.
 func (q *Queue) topicSettings(ctx context.Context, name string) (settings.Values, error) {
 	configs := q.Client.NonDefaultConfigs(ctx, []string{name})[name]
 	if configs.Err != nil {
-		return settings.Values{}, topicError(configs.Err, "describe_configs", name, "read the settings of")
+		return settings.Values{}, topicError(configs.Err, kmsg.ACLOperationDescribeConfigs, name, "read the settings of")
 	}
 
 	// A mirror that this request misses still rejects every write.

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/humanize"
@@ -380,7 +381,7 @@ func (r *retrier) send(ctx context.Context, due []*outgoing) error {
 		return nil
 	}
 	if err != nil {
-		return topicError(err, "write", retries.Name, "write to")
+		return topicError(err, kmsg.ACLOperationWrite, retries.Name, "write to")
 	}
 
 	// The topic drops a record for its key alone, so only the ledger shows that a retry is there.

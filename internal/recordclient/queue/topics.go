@@ -169,7 +169,7 @@ func (q *Queue) createTopic(ctx context.Context, name string, replicas int, conf
 	if errors.Is(err, kerr.TopicAlreadyExists) {
 		return false, nil
 	}
-	return err == nil, topicError(err, "create", name, "create")
+	return err == nil, topicError(err, kmsg.ACLOperationCreate, name, "create")
 }
 
 // configFlags formats settings as the flags of a command, sorted by name.

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -124,7 +125,7 @@ func (s *Sender) Send(ctx context.Context, r Request) (Result, error) {
 		result.Warnings = []string{"the record with the old idempotency key could not be compared, because it or its key " +
 			"has expired: check that it is not this very record"}
 	}
-	return result, err
+	return result, adminclient.AboutTopic(err, kmsg.ACLOperationWrite, t.Name)
 }
 
 func (s *Sender) lookUp(ctx context.Context, name string) (recordclient.Topic, error) {

@@ -35,7 +35,7 @@ func (h *Handler) CreatePartitions(c *request.Call, req *kmsg.CreatePartitionsRe
 			g.code, g.text = errcode.InvalidTopic, errcode.MsgInternalTopic
 		}
 		if find.Denied {
-			g.code, g.text = errcode.TopicAuthorizationFailed, request.MsgTopicDenied
+			g.code, g.text = errcode.TopicAuthorizationFailed, find.DenialMessage()
 		}
 		if g.topic == nil && find.Unconfirmed {
 			g.code, g.text = errcode.RequestTimedOut, errcode.MsgTopicUnconfirmed

@@ -85,7 +85,11 @@ func (d *topicDeletion) find(topics *request.TopicResolver) {
 			d.reject(errcode.UnknownTopicID, "topic ID does not exist")
 		}
 	case !topics.AuthorizeEither(acl.Describe, acl.Topic(*d.name), acl.Delete):
-		d.reject(topicDenial(&topics.Guard))
+		code, text := topicDenial(&topics.Guard)
+		if code == errcode.TopicAuthorizationFailed { // DESCRIBE would not suffice, and DELETE includes it
+			text = request.DenialMessage(acl.Delete, acl.TopicType)
+		}
+		d.reject(code, text)
 	default:
 		// As in Kafka, a client that may describe the topic learns that it does not exist.
 		if _, exists := topics.View.ByName(*d.name); exists {

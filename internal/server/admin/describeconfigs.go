@@ -120,7 +120,7 @@ func resolveGroup(guard *request.Guard, id string, op acl.Operation) (configTarg
 	case guard.Unconfirmed:
 		return configTarget{}, errcode.RequestTimedOut, errors.New(msgUnconfirmed)
 	case !allowed:
-		return configTarget{}, errcode.GroupAuthorizationFailed, fmt.Errorf("not authorized: the operation needs %s on the group", op)
+		return configTarget{}, errcode.GroupAuthorizationFailed, errors.New(guard.DenialMessage())
 	case id == "":
 		return configTarget{}, errcode.InvalidRequest, errors.New("group ID is empty")
 	}

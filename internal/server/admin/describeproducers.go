@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -127,7 +128,7 @@ func (a *producerQuery) find(ctx context.Context, h *Handler, leaderOnly bool) {
 	if a.code != errcode.None { // the topic was not found but may exist
 		a.text = errcode.MsgTopicUnconfirmed
 		if a.code == errcode.TopicAuthorizationFailed {
-			a.text = request.MsgTopicDenied
+			a.text = request.DenialMessage(acl.Read, acl.TopicType)
 		}
 		return
 	}

@@ -59,17 +59,13 @@ func topicDenial(guard *request.Guard) (errcode.Code, string) {
 	if guard.Unconfirmed {
 		return errcode.RequestTimedOut, errcode.MsgTopicUnconfirmed
 	}
-	return errcode.TopicAuthorizationFailed, request.MsgTopicDenied
+	return errcode.TopicAuthorizationFailed, guard.DenialMessage()
 }
 
 // clusterDenial returns the message for an error of request.Guard.ClusterCode.
 func clusterDenial(code errcode.Code, op acl.Operation) string {
-	switch {
-	case code != errcode.ClusterAuthorizationFailed:
+	if code != errcode.ClusterAuthorizationFailed {
 		return msgUnconfirmed
-	case op == request.SuperUsersOnly:
-		return "not authorized: the operation needs a super user"
-	default:
-		return "not authorized: the operation needs " + op.String() + " on the cluster"
 	}
+	return request.DenialMessage(op, acl.ClusterType)
 }

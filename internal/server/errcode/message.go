@@ -115,9 +115,6 @@ func FaultMessage(f batch.Fault, h batch.Header, size int) string {
 const MsgNoTransactions = "transactions are disabled: set the cluster setting transactions.enable=true " +
 	"with `oncemq transaction enable`, or remove transactional.id from the producer's settings"
 
-// MsgTransactionalIDDenied is the message of TRANSACTIONAL_ID_AUTHORIZATION_FAILED for a denial.
-const MsgTransactionalIDDenied = "not authorized for the transactional ID"
-
 // MsgTopicUnconfirmed explains that a topic was not found but may exist.
 const MsgTopicUnconfirmed = "broker cannot confirm at the moment whether the topic exists"
 

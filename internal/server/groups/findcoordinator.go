@@ -32,7 +32,7 @@ func (h *Handler) FindCoordinator(c *request.Call, req *kmsg.FindCoordinatorRequ
 	case req.CoordinatorType == coordinatorGroup:
 		return h.findCoordinators(c, req, &guard, coordinatorKind{
 			authorize: guard.AuthorizeGroup,
-			denied:    coordinatorResult{code: errcode.GroupAuthorizationFailed, text: errcode.ErrGroupDenied.Error()},
+			denied:    coordinatorResult{code: errcode.GroupAuthorizationFailed, text: request.DenialMessage(acl.Describe, acl.GroupType)},
 			topic:     metadata.OffsetsTopic,
 			creating:  "creating the offsets topic",
 			failure:   "failed to create the offsets topic; consumer groups are unavailable",
@@ -43,7 +43,7 @@ func (h *Handler) FindCoordinator(c *request.Call, req *kmsg.FindCoordinatorRequ
 	case guard.HasTransactions():
 		return h.findCoordinators(c, req, &guard, coordinatorKind{
 			authorize: func(id string) bool { return guard.Authorize(acl.Describe, acl.TransactionalID(id)) },
-			denied:    coordinatorResult{code: errcode.TransactionalIDNotAllowed, text: errcode.MsgTransactionalIDDenied},
+			denied:    coordinatorResult{code: errcode.TransactionalIDNotAllowed, text: request.DenialMessage(acl.Describe, acl.TransactionalIDType)},
 			found:     func(id string, term batch.Term) { noteLookup(c, id, term) },
 			topic:     metadata.TransactionsTopic,
 			creating:  "creating the transaction state topic",

@@ -7,11 +7,11 @@
 package groups
 
 import (
-	"fmt"
 	"iter"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -106,7 +106,7 @@ func forAuthorized[Item, V any](g *request.Guard, items []Item, groupOf func(Ite
 			if results == nil {
 				results, allowed = make([]coordinator.Result[V], len(items)), items[:i:i]
 			}
-			results[i].Err = errcode.ErrGroupDenied
+			results[i].Err = denial{kind: errcode.ErrGroupDenied, message: g.DenialMessage()}
 			if g.Unconfirmed {
 				results[i].Err = coordinator.ErrNotCoordinator
 			}
@@ -129,6 +129,16 @@ func forAuthorized[Item, V any](g *request.Guard, items []Item, groupOf func(Ite
 	return results
 }
 
+// denial is errcode.ErrGroupDenied or errcode.ErrTopicDenied with a message that names the right.
+type denial struct {
+	kind    error
+	message string
+}
+
+func (d denial) Error() string { return d.message }
+
+func (d denial) Unwrap() error { return d.kind }
+
 // authorizeTopics returns an error unless the request's rule allows all topics. The error names none
 // of them, since they need not come from the client.
 func authorizeTopics(g *request.Guard, topics iter.Seq[string]) error {
@@ -138,7 +148,7 @@ func authorizeTopics(g *request.Guard, topics iter.Seq[string]) error {
 		case g.Unconfirmed:
 			return coordinator.ErrNotCoordinator
 		default:
-			return fmt.Errorf("%w: DESCRIBE is needed on each subscribed or assigned topic", errcode.ErrTopicDenied)
+			return denial{kind: errcode.ErrTopicDenied, message: adminapi.NeedsSubscribedTopics}
 		}
 	}
 	return nil

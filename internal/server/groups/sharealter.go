@@ -33,7 +33,7 @@ func (h *Handler) rowErrorOf(err error) rowError {
 // lookupError returns the error for the resolver's latest lookup, which has found no topic.
 func lookupError(find *request.TopicResolver) rowError {
 	if find.Denied {
-		return rowError{errcode.TopicAuthorizationFailed, request.MsgTopicDenied}
+		return rowError{errcode.TopicAuthorizationFailed, find.DenialMessage()}
 	}
 	return unknownPartition
 }

@@ -164,9 +164,9 @@ func (c *Call) Decode(req kmsg.Request) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if code := c.authorize(); code != errcode.None {
-		size, _ := c.Prefix.RejectionSize(c.Body)
-		return false, c.reject(size, code)
+	if code, message := c.authorize(); code != errcode.None {
+		size, _ := c.Prefix.RejectionSize(c.Body, message)
+		return false, c.reject(size, code, message)
 	}
 
 	memory := size.Bytes + entryBytes*int64(size.Entries) + detailBytes*int64(size.Details) - UnmeteredBytes
@@ -198,7 +198,7 @@ func (c *Call) Decode(req kmsg.Request) (bool, error) {
 // Body is nil if the frame was skipped. If no response can carry the error, RejectTooLarge returns
 // tooLarge, which must close the connection.
 func (c *Call) RejectTooLarge(tooLarge error) error {
-	size, ok := c.Prefix.RejectionSize(c.Body)
+	size, ok := c.Prefix.RejectionSize(c.Body, "")
 	if !ok || size+responseHeaderSize > ResponseBytesMax {
 		return tooLarge
 	}
@@ -206,7 +206,7 @@ func (c *Call) RejectTooLarge(tooLarge error) error {
 		c.Env.Log.Warn("request rejected",
 			"remote", c.RemoteAddr.String(), "reason", tooLarge, "suppressed", suppressed)
 	}
-	return c.reject(size, errcode.InvalidRequest)
+	return c.reject(size, errcode.InvalidRequest, "")
 }
 
 // ResponseAmplification is the maximum ratio of the memory needed to build a response (kmsg structs

@@ -5,7 +5,10 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
@@ -49,39 +52,40 @@ type Access struct {
 }
 
 // authorize applies Rule.Cluster, Rule.Group and Rule.TransactionalID to a well-formed Body. It
-// returns the code with which to reject the request, if any.
-func (c *Call) authorize() errcode.Code {
+// returns the code with which to reject the request, if any, and the message of a denial.
+func (c *Call) authorize() (code errcode.Code, message string) {
 	if c.Rule.Cluster|c.Rule.Group|c.Rule.TransactionalID == 0 {
-		return errcode.None
+		return errcode.None, ""
 	}
 	g := c.Guard(c.Ctx)
-	if g.mode() == acl.Off && !c.Rule.Changes {
-		return errcode.None
+	switch {
+	case g.mode() == acl.Off && !c.Rule.Changes:
+	case c.Rule.Cluster != 0:
+		code = g.ClusterCode(c.Rule.Cluster)
+	case c.Rule.TransactionalID != 0:
+		code = g.TransactionalIDCode(c.Rule.TransactionalID, c.Prefix.FirstString(c.Body))
+	default:
+		c.change.subject = acl.Group(c.Prefix.FirstString(c.Body))
+		if !g.Authorize(c.Rule.Group, c.change.subject) {
+			code = g.DenialCode(errcode.GroupAuthorizationFailed, errcode.NotCoordinator)
+		}
 	}
-	if c.Rule.Cluster != 0 {
-		return g.ClusterCode(c.Rule.Cluster)
+	if code == errcode.None || g.Unconfirmed {
+		return code, ""
 	}
-	if c.Rule.TransactionalID != 0 {
-		return g.TransactionalIDCode(c.Rule.TransactionalID, c.Prefix.FirstString(c.Body))
-	}
-	group := acl.Group(c.Prefix.FirstString(c.Body))
-	c.change.subject = group
-	if g.Authorize(c.Rule.Group, group) {
-		return errcode.None
-	}
-	return g.DenialCode(errcode.GroupAuthorizationFailed, errcode.NotCoordinator)
+	return code, g.DenialMessage()
 }
 
 // Access returns the call's session and rule.
 func (c *Call) Access() Access { return Access{c.Session, c.Prefix.Key.String(), c.Rule} }
 
 // reject responds to the undecoded request with one code, in size bytes.
-func (c *Call) reject(size int, code errcode.Code) error {
+func (c *Call) reject(size int, code errcode.Code, message string) error {
 	if err := c.beginReply(size+responseHeaderSize, 0); err != nil {
 		return err
 	}
 	c.Env.Metrics.CountError(c.Prefix.Key, int16(code))
-	c.Out = c.Prefix.AppendRejection(c.Out, c.Body, int16(code))
+	c.Out = c.Prefix.AppendRejection(c.Out, c.Body, int16(code), message)
 	c.endReply()
 	return nil
 }
@@ -101,6 +105,9 @@ type Guard struct {
 	refreshed, Unconfirmed bool
 	recorded               int // audit events of denials
 	remembered             int // calls of rememberDenial
+	// The latest operation that was not authorized, and the type of its resource.
+	deniedOp   acl.Operation
+	deniedType acl.ResourceType
 }
 
 // Guard returns a guard on the current metadata. ctx limits its wait for a confirmation.
@@ -197,6 +204,29 @@ func (g *Guard) passes(n need) bool { return g.mode() != acl.Enforce || g.met(&n
 
 // decide reports whether the client may proceed, and records a denial.
 func (g *Guard) decide(n need) bool {
+	if g.permits(n) {
+		return true
+	}
+	g.deniedOp, g.deniedType = n.op, n.resource.Type
+	if g.isConflictTopic(n.resource) {
+		g.deniedOp = SuperUsersOnly
+	}
+	return false
+}
+
+// DenialMessage names the right that the latest denied operation needs.
+func (g *Guard) DenialMessage() string { return DenialMessage(g.deniedOp, g.deniedType) }
+
+// DenialMessage names a missing right. It leaves out the resource's name, which the client either
+// has sent or, as with a topic ID, may not learn.
+func DenialMessage(op acl.Operation, of acl.ResourceType) string {
+	if op == SuperUsersOnly {
+		return adminapi.NeedsSuperUser
+	}
+	return adminapi.Needs(kmsg.ACLOperation(op), kmsg.ACLResourceType(of))
+}
+
+func (g *Guard) permits(n need) bool {
 	if g.access.Rule.Changes && g.passes(n) && !g.confirmChange() {
 		return false
 	}
@@ -206,7 +236,7 @@ func (g *Guard) decide(n need) bool {
 	if g.mode() == acl.Enforce && !g.refreshed {
 		g.env.denials.pace(g.Ctx, g.env.Now())
 		g.refresh()
-		return g.decide(n)
+		return g.permits(n)
 	}
 	if !g.Unconfirmed {
 		g.recordDenial(&n)

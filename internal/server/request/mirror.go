@@ -11,7 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server/errcode"
 )
 
-const msgCopierDenied = "the client ID " + adminapi.CopierClientID + " needs Alter on the cluster"
+const msgCopierDenied = "the client ID " + adminapi.CopierClientID + " needs ALTER on the cluster"
 
 // CheckWriter keeps the copier to mirrors, and other clients away from them and from topics that are
 // handed over. It returns errcode.None if the client may write to the topic, and otherwise a code with

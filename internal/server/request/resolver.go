@@ -105,8 +105,5 @@ func (f *TopicResolver) Failure(found *metadata.Topic, unconfirmed errcode.Code)
 	return f.NotFoundCode(errcode.None, unconfirmed)
 }
 
-// MsgTopicDenied is the message of TOPIC_AUTHORIZATION_FAILED.
-const MsgTopicDenied = "the ACLs do not allow this operation on the topic"
-
 // TopicIDVersionMin is the first version of Produce and Fetch that names topics by ID (KIP-516).
 const TopicIDVersionMin int16 = 13

@@ -183,7 +183,7 @@ func findTopic(find *request.TopicResolver, id [16]byte) (*metadata.Topic, failu
 	case topic != nil:
 		return topic, failure{}
 	case find.Denied:
-		return nil, failure{errcode.TopicAuthorizationFailed, request.MsgTopicDenied}
+		return nil, failure{errcode.TopicAuthorizationFailed, find.DenialMessage()}
 	default:
 		return nil, failure{code: find.NotFoundCode(errcode.UnknownTopicID, errcode.NotLeaderOrFollower)}
 	}

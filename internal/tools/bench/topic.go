@@ -9,7 +9,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/tools/verify/workload"
@@ -46,7 +48,7 @@ func (s *Session) createTopic(ctx context.Context) error {
 	if resp.ErrMessage != "" && !clientsecurity.Denied(err) {
 		return fmt.Errorf("create topic: %s", resp.ErrMessage)
 	}
-	return fmt.Errorf("create topic: %w", err)
+	return fmt.Errorf("create topic: %w", adminclient.AboutTopic(err, kmsg.ACLOperationCreate, s.cfg.Topic))
 }
 
 // describeTopic waits until every partition has a leader, and notes the topic's dimensions.

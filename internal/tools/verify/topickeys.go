@@ -187,7 +187,7 @@ func (k *keyTopic) addPartition(ctx context.Context) error {
 	switch _, attempts, err := workload.Call[kmsg.Response](ctx, k.r.Admin, workload.Controller, req); {
 	case errors.Is(err, kerr.InvalidPartitions) && attempts.Sent > 1: // an earlier attempt has added it
 	case clientsecurity.Denied(err):
-		return unsupportedError{errors.New("adding a partition needs the right to alter the topic")}
+		return unsupportedError{errors.New("adding a partition needs ALTER on the topic")}
 	case workload.IsFatal(err):
 		return unsupportedError{fmt.Errorf("add a partition: %w", err)}
 	case err != nil:

@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -42,7 +43,7 @@ func newProducer(ctx context.Context, node kmsg.Requestor, principal string) (*p
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
 	if err == kerr.ClusterAuthorizationFailed { // WRITE on any topic would have sufficed
-		return nil, adminclient.WithMessage(kerr.TopicAuthorizationFailed, request.MsgTopicDenied)
+		return nil, adminclient.WithMessage(kerr.TopicAuthorizationFailed, request.DenialMessage(acl.Write, acl.TopicType))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("get a producer ID: %w", adminclient.Simplify(err))

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -51,6 +52,7 @@ var ErrRejected = errors.New("create topic")
 // otherwise overtake it.
 func (r *Runner) CreateTopic(ctx, stop context.Context, t Topic, configs map[string]string) (rawclient.Topic, error) {
 	ours, err := r.create(ctx, t, configs)
+	err = adminclient.AboutTopic(err, kmsg.ACLOperationCreate, t.Name)
 	if ours {
 		r.topics = append(r.topics, ownTopic{name: t.Name, created: err == nil})
 	}

@@ -14,14 +14,12 @@ const warningsMax = 3;
 /**
  * @template T
  * @param {import("../lib/resources.js").Resource<T>} resource
- * @param {string} right the ACL that the resource needs, such as "READ on the topic"
  * @param {(data: T) => Content} draw
  * @param {{ warn?: boolean }} [options] warn is false if another card shows the resource's warnings
  */
-export function loaded(resource, right, draw, { warn = true } = {}) {
+export function loaded(resource, draw, { warn = true } = {}) {
   const { data, error } = resource;
-  if (!data)
-    return error ? failure(error, right) : h("div.loading", { role: "status" }, "Loading…");
+  if (!data) return error ? failure(error) : h("div.loading", { role: "status" }, "Loading…");
 
   const reason = error && error.status !== 0 && [" ", errorText(error)]; // else the banner has it
   return h(
@@ -34,11 +32,14 @@ export function loaded(resource, right, draw, { warn = true } = {}) {
   );
 }
 
-/** @type {[warning: RegExp, right: string][]} */
-const denials = [
-  [/CLUSTER_AUTHORIZATION_FAILED/, "DESCRIBE on the cluster"],
-  [/^read the settings.*: the ACLs do not allow/, "DESCRIBE_CONFIGS on the topic"],
-];
+/**
+ * Returns the right that a message of the API names, such as `READ on the topic "payments"`.
+ *
+ * @param {string} message
+ */
+function missingRight(message) {
+  return /not authorized: this needs (.+)/.exec(message)?.[1];
+}
 
 /**
  * Says why values are missing. For a user with few rights, that is no fault.
@@ -47,7 +48,8 @@ const denials = [
  */
 function warningNotice(warnings) {
   if (warnings.length === 0) return null;
-  const right = (/** @type {string} */ w) => denials.find(([warning]) => warning.test(w))?.[1];
+  // A warning can stand for many topics, but names only the first.
+  const right = (/** @type {string} */ w) => missingRight(w)?.replace(/ ".*/, "");
   const rights = [...new Set(warnings.flatMap((w) => right(w) ?? []))].join(" and ");
   const faults = warnings.filter((w) => !right(w));
   if (faults.length === 0) return notice("info", `The missing values need ${rights}.`);
@@ -59,13 +61,15 @@ function warningNotice(warnings) {
   );
 }
 
-/**
- * @param {import("../lib/api.js").APIError} error
- * @param {string} right
- */
-function failure(error, right) {
-  if (error.code.endsWith("AUTHORIZATION_FAILED"))
-    return empty("lock", "Not allowed", `This needs ${right}.`);
+/** @param {{ message: string }} error a denial */
+export function notAllowed({ message }) {
+  const right = missingRight(message);
+  return empty("lock", "Not allowed", content(right ? `This needs ${right}.` : message));
+}
+
+/** @param {import("../lib/api.js").APIError} error */
+function failure(error) {
+  if (error.code.endsWith("AUTHORIZATION_FAILED")) return notAllowed(error);
   if (error.status === 404) return empty("search", "Not found", errorText(error));
   return empty(
     "warning",

@@ -8,7 +8,6 @@ import { badge, card, muted, switcher } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { pageRange, pager, table } from "../components/table.js";
 import { apiURL } from "../lib/api.js";
-import { clusterRight } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { bytes } from "../lib/format.js";
 import { use } from "../lib/resources.js";
@@ -53,7 +52,7 @@ export function accessView() {
     actions: principalFilter(tab.id),
     body: [
       // The tab names the missing right.
-      mode.error?.status !== 403 && card({ id: "acl-mode" }, loaded(mode, clusterRight, summary)),
+      mode.error?.status !== 403 && card({ id: "acl-mode" }, loaded(mode, summary)),
       switcher("Access", links, "tabs"),
       h("div.stack", { key: tab.id }, tab.draw()),
     ],
@@ -113,7 +112,7 @@ function aclsTab() {
   const example = "oncemq acl allow User:app --produce --topic payments";
   return card(
     { id: "acls", title: "ACLs", note },
-    loaded(useList("acls"), clusterRight, ({ acls, total }) =>
+    loaded(useList("acls"), ({ acls, total }) =>
       total === 0
         ? empty("lock", "No ACLs", "While ACLs are enforced, only super users need none.", example)
         : [aclTable(acls), pager(total)],
@@ -126,7 +125,7 @@ function usersTab() {
   const title = param("principal") ? "No such user" : "No users";
   return card(
     { id: "users", title: "Users", note: "Those who log in with a password." },
-    loaded(useList("users"), clusterRight, ({ users, total }) =>
+    loaded(useList("users"), ({ users, total }) =>
       total === 0
         ? empty("key", title, others, "oncemq user create NAME")
         : [userTable(users), pager(total)],
@@ -154,7 +153,7 @@ function quotasTab() {
   const example = "oncemq quota set --user app producer_byte_rate=10MiB";
   return card(
     { id: "quotas", title: "Quotas", note },
-    loaded(useList("quotas"), "DESCRIBE_CONFIGS on the cluster", ({ quotas, total }) =>
+    loaded(useList("quotas"), ({ quotas, total }) =>
       total === 0
         ? empty("pause", "No quotas", "No quota delays a client.", example)
         : [quotaTable(quotas), pager(total)],

@@ -73,7 +73,7 @@ export function checklistView() {
       card({ id: "selection", title: "Before production", note }, form),
       card(
         { id: "checklist" },
-        loaded(checks, "DESCRIBE on the cluster", (data) => results(data.checks, checks.loadedAt)),
+        loaded(checks, (data) => results(data.checks, checks.loadedAt)),
       ),
     ],
   };

@@ -24,7 +24,7 @@ import { comparable, recordLink } from "./record.js";
 export function conflictDetail(name, topic, listed) {
   /** @type {import("../lib/resources.js").Resource<WholeConflict>} */
   const whole = use(apiURL(["topics", name, "conflicts", listed.position]), Infinity);
-  return loaded(whole, "READ on the topic", (conflict) => {
+  return loaded(whole, (conflict) => {
     // Each response is compared anew, because it may be the first that is decoded.
     const original = useLoader(
       `original ${name} ${conflict.position}?${whole.loadedAt}`,
@@ -49,7 +49,7 @@ export function conflictDetail(name, topic, listed) {
           "section",
           {},
           h("h3", {}, "Original ", place && recordLink(name, place)),
-          loaded(original, "READ on the topic", (data) => originalRecord(name, conflict, data)),
+          loaded(original, (data) => originalRecord(name, conflict, data)),
         ),
       ),
       topic && resendSection(topic, conflict),
@@ -104,7 +104,9 @@ function resendSection(topic, conflict) {
     resent && notice("good", "Already sent again: ", recordLink(topic.topic, resent), "."),
     found?.error &&
       notice("warning", "Cannot tell whether it was sent again: ", errorText(found.error)),
-    button("send", "Send again under a new key", () => openResend(topic, conflict, Boolean(resent))),
+    button("send", "Send again under a new key", () =>
+      openResend(topic, conflict, Boolean(resent)),
+    ),
     h(
       "p",
       {},

@@ -62,7 +62,7 @@ export function conflictsTab(name, topic) {
         ["Only the idempotency key ", preview(key), ". "],
         h("a", { href: linkWith({ key: null, from: null, open: null }) }, "Show all keys"),
       ),
-    loaded(page, "READ on the topic", (data) => [
+    loaded(page, (data) => [
       data.conflicts.length > 0
         ? rows(name, topic.data, data.conflicts)
         : nothing(data, topic.data?.configs),
@@ -126,8 +126,7 @@ function rows(name, topic, conflicts) {
  * @param {Record<string, string> | null} [configs]
  */
 function nothing({ more }, configs) {
-  if (more)
-    return empty("search", "No conflicts so far", "Choose Newer to continue the search.");
+  if (more) return empty("search", "No conflicts so far", "Choose Newer to continue the search.");
   if (param("hours") || param("from"))
     return empty("search", "No conflicts in this period", "There may be earlier ones.");
   if (configs?.["errors.deadletterqueue.group.enable"] === "true")

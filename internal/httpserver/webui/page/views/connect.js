@@ -82,7 +82,7 @@ export function connectCard() {
       note: "Each snippet creates a topic, and sends a record that no retry can store twice.",
       actions: switcher("Client", links, "segments"),
     },
-    loaded(found, "a login", draw),
+    loaded(found, draw),
   );
 }
 

@@ -44,10 +44,7 @@ export function deadLettersCard(group) {
         any && button("send", "Retry all", () => openRetry(group)),
       ),
     },
-    loaded(page, "DESCRIBE_CONFIGS on the group and READ on its dead-letter topic", (data) => [
-      any ? rows(group, data) : nothing(data),
-      footer(data),
-    ]),
+    loaded(page, (data) => [any ? rows(group, data) : nothing(data), footer(data)]),
   );
 }
 

@@ -7,7 +7,6 @@ import { badge, card, muted, notice } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { opener, pageRange, pager, table } from "../components/table.js";
 import { apiURL } from "../lib/api.js";
-import { clusterRight } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { count, dateTime } from "../lib/format.js";
 import { use } from "../lib/resources.js";
@@ -70,7 +69,7 @@ export function denialsTab() {
       note: "The last 24 hours of each node since it started, with reasons by the current ACLs.",
       actions: !filter.principal && filterBox("probes", "Include probes"),
     },
-    loaded(use(apiURL(["denials"], { ...filter, ...pageRange() })), clusterRight, list),
+    loaded(use(apiURL(["denials"], { ...filter, ...pageRange() })), list),
   );
 }
 

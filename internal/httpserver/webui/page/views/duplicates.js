@@ -4,7 +4,7 @@
 import { Chart } from "../components/chart.js";
 import { card } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
-import { clusterRight, nodeList, rates } from "../lib/cluster.js";
+import { nodeList, rates } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { approximate, count, plural, sum } from "../lib/format.js";
 import { conflictsOf, duplicatesOf } from "../lib/rates.js";
@@ -49,7 +49,7 @@ export function duplicatesCard(stats) {
   ];
   return card(
     { id: "duplicates", title: "Duplicates prevented, and conflicts", note },
-    loaded(stats, clusterRight, byCause),
+    loaded(stats, byCause),
   );
 }
 

@@ -35,7 +35,6 @@ export function groupView(groupName) {
   /** @type {import("../lib/resources.js").Resource<Group>} */
   const group = useLoader(key, (signal) => get(url, signal), refreshMs);
   const { data } = group;
-  const right = "DESCRIBE on the group";
   return {
     title: groupName,
     parent: { title: "Groups", href: link(["groups"]) },
@@ -44,7 +43,7 @@ export function groupView(groupName) {
       button("rewind", "Reset offsets", () => openResetOffsets(data)),
     ],
     body: data
-      ? loaded(group, right, () =>
+      ? loaded(group, () =>
           h(
             "div.stack",
             {},
@@ -57,7 +56,7 @@ export function groupView(groupName) {
         )
       : card(
           {},
-          loaded(group, right, () => null),
+          loaded(group, () => null),
         ),
   };
 }

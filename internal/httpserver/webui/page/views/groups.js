@@ -51,9 +51,7 @@ export function groupsCard(topic) {
   );
   return card(
     { id: "groups", actions: [searchBox("Search groups"), minimumFields(measures)] },
-    loaded(groups, topic ? "DESCRIBE on the topic" : "DESCRIBE on groups", (list) =>
-      list.total === 0 ? noGroups(list, topic) : groupTable(list, topic),
-    ),
+    loaded(groups, (list) => (list.total === 0 ? noGroups(list, topic) : groupTable(list, topic))),
   );
 }
 

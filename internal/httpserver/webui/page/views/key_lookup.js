@@ -53,7 +53,7 @@ function result(topic, key) {
     (signal) => lookUpKey(topic, key, signal),
     Infinity,
   );
-  return loaded(found, "READ on the topic", (data) => [
+  return loaded(found, (data) => [
     holderList(topic, key, data.holders),
     conflicts(topic, key, data),
   ]);

@@ -54,10 +54,7 @@ export function keysTab(topicName, topic) {
   // A lookup needs only READ, so it is offered even if the settings are unknown.
   const searchable =
     data && (!data.configs || ["header", "key"].includes(data.configs["dedup.by"]));
-  return [
-    searchable && lookupCard(topicName),
-    card({ id: "keys" }, loaded(topic, "DESCRIBE on the topic", keys)),
-  ];
+  return [searchable && lookupCard(topicName), card({ id: "keys" }, loaded(topic, keys))];
 }
 
 /** @param {Topic} topic */

@@ -44,10 +44,7 @@ export function nodeSettingsView() {
   ];
   return {
     title: "Node settings",
-    body: card(
-      { id: "settings", actions },
-      loaded(use(apiURL(["settings"]), 10_000), "DESCRIBE_CONFIGS on the cluster", list),
-    ),
+    body: card({ id: "settings", actions }, loaded(use(apiURL(["settings"]), 10_000), list)),
   };
 }
 

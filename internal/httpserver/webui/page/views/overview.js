@@ -34,7 +34,7 @@ export function overviewView({ cluster, stats }) {
     total > topicsShown && h("a", { href: link(["topics"]) }, `All ${count(total)} topics`);
   const topicsCard = card(
     { id: "topics", title: "Topics", actions: all },
-    loaded(topics, "DESCRIBE on topics", (data) => topicTable(data.topics)),
+    loaded(topics, (data) => topicTable(data.topics)),
   );
   const denied = cluster.error?.code === "CLUSTER_AUTHORIZATION_FAILED";
   const connect = (total === 0 || param("client") !== "") && connectCard();
@@ -53,7 +53,7 @@ export function overviewView({ cluster, stats }) {
       : [
           card(
             { id: "health" },
-            loaded(cluster, clusterRight, (data) => summary(data, total)),
+            loaded(cluster, (data) => summary(data, total)),
           ),
           connect,
           trafficCards(stats),
@@ -61,7 +61,7 @@ export function overviewView({ cluster, stats }) {
           h(
             "div.columns",
             {},
-            card({ id: "nodes", title: "Nodes" }, loaded(cluster, clusterRight, nodeTable)),
+            card({ id: "nodes", title: "Nodes" }, loaded(cluster, nodeTable)),
             topicsCard,
           ),
           cluster.data && diskCard(cluster.data),

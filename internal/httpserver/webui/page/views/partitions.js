@@ -22,7 +22,7 @@ export function partitionsTab(name, topic) {
     );
   return card(
     { id: "partitions" },
-    loaded(topic, "DESCRIBE on the topic", (data) => [
+    loaded(topic, (data) => [
       table(
         [
           { title: "Partition", cell: (p) => records(p.partition) },

@@ -34,7 +34,7 @@ export function producersTab(name, topic) {
         page: null,
       })),
     },
-    loaded(producers, "READ on the topic", (data) => list(name, data)),
+    loaded(producers, (data) => list(name, data)),
   );
 }
 

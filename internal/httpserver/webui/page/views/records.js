@@ -69,7 +69,7 @@ export function recordsTab(name, topic) {
   );
   return card(
     { id: "records", actions: toolbar(partitionCount, live) },
-    loaded(page, "READ on the topic", (data) => [
+    loaded(page, (data) => [
       data.records.length > 0
         ? recordTable(name, newestFirst ? data.records.toReversed() : data.records)
         : nothing(selected, live),

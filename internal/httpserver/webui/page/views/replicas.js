@@ -6,7 +6,7 @@ import { badge, card, figures, muted } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { leader, replicas } from "../components/replicas.js";
 import { pager, table } from "../components/table.js";
-import { clusterRight, members, nodeList } from "../lib/cluster.js";
+import { members, nodeList } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { bytes, count, sum } from "../lib/format.js";
 import { content } from "../lib/text.js";
@@ -23,7 +23,7 @@ export function replicasView({ cluster, stats }) {
   return {
     title: "Replicas",
     body: [
-      card({ id: "summary" }, loaded(cluster, clusterRight, summary)),
+      card({ id: "summary" }, loaded(cluster, summary)),
       cluster.data && [
         card(
           {
@@ -31,7 +31,7 @@ export function replicasView({ cluster, stats }) {
             title: "Reassignments and repairs",
             note: "Partitions that are moving, under-replicated or without a leader",
           },
-          loaded(cluster, clusterRight, list),
+          loaded(cluster, list),
         ),
         card(
           {
@@ -39,7 +39,7 @@ export function replicasView({ cluster, stats }) {
             title: "Completed repairs",
             note: "Corrupt data that was restored from other replicas, since each node started",
           },
-          loaded(stats, clusterRight, repairs),
+          loaded(stats, repairs),
         ),
       ],
     ],

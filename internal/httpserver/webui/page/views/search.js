@@ -5,7 +5,7 @@ import { button } from "../components/controls.js";
 import { empty } from "../components/empty.js";
 import { icon } from "../components/icon.js";
 import { card } from "../components/layout.js";
-import { errorText } from "../components/loaded.js";
+import { errorText, notAllowed } from "../components/loaded.js";
 import { h } from "../lib/dom.js";
 import { bytes, count, plural } from "../lib/format.js";
 import { param } from "../lib/router.js";
@@ -23,7 +23,7 @@ import { searchForm } from "./search_form.js";
  */
 export function searchTab(name, topic) {
   const search = useSearch(name);
-  const denied = search?.error?.code.endsWith("AUTHORIZATION_FAILED");
+  const denied = search?.error?.code.endsWith("AUTHORIZATION_FAILED") && search.error;
   return [
     card(
       {
@@ -40,14 +40,7 @@ export function searchTab(name, topic) {
       h(
         "div.outcome",
         {},
-        h(
-          "div",
-          { role: "status" },
-          search &&
-            (denied
-              ? empty("lock", "Not allowed", "This needs READ on the topic.")
-              : verdict(search)),
-        ),
+        h("div", { role: "status" }, search && (denied ? notAllowed(denied) : verdict(search))),
         search && !denied && [actions(search), progress(search)],
       ),
       search && search.matches.length > 0 && matchTable(name, search),

@@ -26,9 +26,7 @@ export function settingsTab(topic, described) {
       id: "settings",
       actions: [searchBox("Search settings"), filterBox("changed", "Only those set on this topic")],
     },
-    loaded(configs, "DESCRIBE_CONFIGS on the topic", (data) =>
-      list(topic, data.configs, described),
-    ),
+    loaded(configs, (data) => list(topic, data.configs, described)),
   );
 }
 
@@ -109,7 +107,9 @@ function actions(topic, config, described) {
  */
 export function description(text) {
   if (!text) return null;
-  const sentence = text.replace(/^[a-z](?=[a-z']*,? )/, (c) => c.toUpperCase()).replace(/\.?$/, ".");
+  const sentence = text
+    .replace(/^[a-z](?=[a-z']*,? )/, (c) => c.toUpperCase())
+    .replace(/\.?$/, ".");
   const parts = sentence.split("`").map((part, i) => (i % 2 ? h("code", {}, part) : part));
   return h("small.optional", {}, parts);
 }

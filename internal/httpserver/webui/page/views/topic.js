@@ -67,10 +67,7 @@ export function topicView(name, tabID) {
         button("send", "Produce record", () => openProduce(data), { class: "primary" }),
     ],
     body: [
-      card(
-        { id: "summary" },
-        loaded(topic, "DESCRIBE on the topic", summary, { warn: !tab?.paged }),
-      ),
+      card({ id: "summary" }, loaded(topic, summary, { warn: !tab?.paged })),
       usable && switcher("Topic", links, "tabs"),
       usable &&
         h(
@@ -125,11 +122,13 @@ function mirrorNotice(mirror) {
     fault || warning || differences.length > 0 || omitted_differences ? "warning" : "info",
     h("div", {}, `This topic is a read-only mirror of cluster ${source_cluster_id}.`),
     state === "sealed" && h("div", {}, "It is sealed, because a promotion has begun."),
-    checkpoint_error !== undefined && h("div", {}, `Its checkpoint is unknown: ${checkpoint_error}`),
+    checkpoint_error !== undefined &&
+      h("div", {}, `Its checkpoint is unknown: ${checkpoint_error}`),
     fault !== undefined && h("div", {}, `Fault: ${fault}`),
     warning !== undefined && h("div", {}, `Warning: ${warning}`),
     differences.map(({ kind, text }) => h("div", {}, `Difference in ${kind}: ${text}`)),
-    omitted_differences !== undefined && h("div", {}, `Further differences: ${omitted_differences}`),
+    omitted_differences !== undefined &&
+      h("div", {}, `Further differences: ${omitted_differences}`),
   );
 }
 
@@ -144,7 +143,11 @@ function promotionNotice({ source_cluster_id, source_topic_id, time, checkpoint,
   const how = forced === null ? "" : forced ? " by force" : " as planned";
   return notice(
     "info",
-    h("div", {}, `This topic was a mirror of cluster ${source_cluster_id}, topic ID ${source_topic_id}.`),
+    h(
+      "div",
+      {},
+      `This topic was a mirror of cluster ${source_cluster_id}, topic ID ${source_topic_id}.`,
+    ),
     h(
       "div",
       {},

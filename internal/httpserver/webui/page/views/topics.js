@@ -54,7 +54,7 @@ export function topicsView() {
           minimumFields(measures),
         ],
       },
-      loaded(topics, "DESCRIBE on topics", allTopics),
+      loaded(topics, allTopics),
     ),
   };
 }

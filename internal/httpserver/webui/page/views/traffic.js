@@ -4,7 +4,7 @@
 import { Chart } from "../components/chart.js";
 import { card, switcher } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
-import { clusterRight, rates } from "../lib/cluster.js";
+import { rates } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { approximate, bytes, duration, unknown } from "../lib/format.js";
 import { linkWith, param } from "../lib/router.js";
@@ -34,7 +34,7 @@ export function trafficCards(stats) {
         note: "All nodes, since this page was opened",
         actions: switcher("Unit", units, "segments"),
       },
-      loaded(stats, clusterRight, () => throughputChart(inBytes)),
+      loaded(stats, () => throughputChart(inBytes)),
     ),
     card(
       {
@@ -42,7 +42,7 @@ export function trafficCards(stats) {
         title: "Produce latency",
         note: "From request to response, including fsync and replication",
       },
-      loaded(stats, clusterRight, latencyChart),
+      loaded(stats, latencyChart),
     ),
   );
 }

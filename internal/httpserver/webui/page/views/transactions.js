@@ -41,10 +41,8 @@ export function transactionsView() {
     title: "Transactions",
     body: card(
       { id: "transactions", actions },
-      loaded(
-        use(apiURL(["transactions"], { ...filter, ...pageRange() })),
-        "DESCRIBE on transactional IDs",
-        (data) => list(data, filtered),
+      loaded(use(apiURL(["transactions"], { ...filter, ...pageRange() })), (data) =>
+        list(data, filtered),
       ),
     ),
   };
@@ -93,7 +91,7 @@ function detail(id) {
   const transaction = use(apiURL(["transactions", "-"], { transactional_id: id }));
   // While it loads, the resource has the data of the ID that was open before.
   if (transaction.superseded) return h("div.loading", { role: "status" }, "Loading…");
-  return loaded(transaction, "DESCRIBE on the transactional ID", (t) => [
+  return loaded(transaction, (t) => [
     figures([
       ["Epoch", t.epoch],
       ["Timeout", duration(t.timeout_ms)],
