@@ -136,6 +136,10 @@ const failuresPerCause = 10
 
 // Failures collects what an operation could not do. The zero value is empty.
 type Failures struct {
+	// Hidden means that a listing has left out items which the caller may not describe. That is no
+	// failure, and only OnceMQ reports it.
+	Hidden bool
+
 	named  []error
 	counts map[string]int // by cause
 	causes []string       // those above failuresPerCause, in order

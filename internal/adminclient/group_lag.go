@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
@@ -67,16 +68,18 @@ func (c *Client) DescribeGroups(ctx context.Context, set GroupSet) Results[strin
 // AddPartitions sets the partitions and the error of the groups in set. Each must have its type.
 func (c *Client) AddPartitions(ctx context.Context, set GroupSet, groups Results[string, Group]) {
 	consumerGroups := set.filter(func(name string) bool { return groups[name].Value.Type != ShareType })
-	for name, committed := range c.CommittedOffsets(ctx, consumerGroups) {
+	for name, committed := range c.committedOffsets(ctx, consumerGroups) {
 		g := groups[name].Value
-		g.SetPartitions(committed.Value)
+		g.SetPartitions(committed.Value.part)
+		g.HiddenTopics = committed.Value.hiddenTopics
 		groups[name] = Result[Group]{g, committed.Err}
 	}
 
 	shareGroups := set.filter(func(name string) bool { return groups[name].Value.Type == ShareType })
-	for name, partitions := range c.SharePartitions(ctx, shareGroups) {
+	for name, partitions := range c.describeShareOffsets(ctx, shareGroups, kmsg.Tags{}) {
 		g := groups[name].Value
-		g.setSharePartitions(partitions.Value)
+		g.setSharePartitions(partitions.Value.part)
+		g.HiddenTopics = partitions.Value.hiddenTopics
 		groups[name] = Result[Group]{g, partitions.Err}
 	}
 }

@@ -51,6 +51,9 @@ type Group struct {
 	// Idle is how long a consumer group has had no member and no commit, in milliseconds. It is null
 	// for a share group. Only OnceMQ reports it, from cluster version 6.
 	Idle *int64 `json:"idle_ms"`
+	// HiddenTopics is true if the totals and the partitions leave out topics that you may not
+	// describe, and else absent. Only OnceMQ reports it.
+	HiddenTopics bool `json:"hidden_topics,omitempty"`
 }
 
 // Member is a member of a group.
@@ -101,13 +104,64 @@ func notFound(groups Results[string, Group]) (names []string) {
 // CommittedOffsets returns the committed offsets of consumer groups. An error for one partition is
 // an error for its group.
 func (c *Client) CommittedOffsets(ctx context.Context, set GroupSet) Results[string, kadm.OffsetResponses] {
-	return AskCoordinators(ctx, c, kmsg.ACLOperationDescribe, set, func(ctx context.Context, page []string) (Results[string, kadm.OffsetResponses], error) {
-		got := make(Results[string, kadm.OffsetResponses], len(page))
-		for name, g := range c.Admin.FetchManyOffsets(ctx, page...) {
-			got[name] = Result[kadm.OffsetResponses]{Value: g.Fetched, Err: cmp.Or(g.Err, g.Fetched.Error())}
+	return onlyVisible(c.committedOffsets(ctx, set))
+}
+
+// visible is the part of a group's state in the topics that the caller may describe.
+type visible[V any] struct {
+	part         V
+	hiddenTopics bool // the group has more
+}
+
+func onlyVisible[V any](rs Results[string, visible[V]]) Results[string, V] {
+	parts := make(Results[string, V], len(rs))
+	for name, r := range rs {
+		parts[name] = Result[V]{Value: r.Value.part, Err: r.Err}
+	}
+	return parts
+}
+
+type visibleOffsets = visible[kadm.OffsetResponses]
+
+// committedOffsets does not use kadm, which drops tagged fields.
+func (c *Client) committedOffsets(ctx context.Context, set GroupSet) Results[string, visibleOffsets] {
+	return AskCoordinators(ctx, c, kmsg.ACLOperationDescribe, set, func(ctx context.Context, page []string) (Results[string, visibleOffsets], error) {
+		req := kmsg.NewPtrOffsetFetchRequest()
+		for _, name := range page {
+			group := kmsg.NewOffsetFetchRequestGroup()
+			group.Group = name
+			req.Groups = append(req.Groups, group)
+		}
+
+		got := make(Results[string, visibleOffsets], len(page))
+		for _, shard := range c.Kafka.RequestSharded(ctx, req) {
+			if shard.Err != nil {
+				for _, g := range shard.Req.(*kmsg.OffsetFetchRequest).Groups {
+					got[g.Group] = Result[visibleOffsets]{Err: shard.Err}
+				}
+				continue
+			}
+			for _, g := range shard.Resp.(*kmsg.OffsetFetchResponse).Groups {
+				offsets := visibleOffsets{part: offsetsOf(g), hiddenTopics: wire.HasHidden(&g.UnknownTags)}
+				got[g.Group] = Result[visibleOffsets]{Value: offsets, Err: cmp.Or(kerr.ErrorForCode(g.ErrorCode), offsets.part.Error())}
+			}
 		}
 		return got, nil
 	})
+}
+
+func offsetsOf(g kmsg.OffsetFetchResponseGroup) kadm.OffsetResponses {
+	offsets := make(kadm.OffsetResponses, len(g.Topics))
+	for _, t := range g.Topics {
+		for _, p := range t.Partitions {
+			at := kadm.Offset{
+				Topic: t.Topic, TopicID: t.TopicID, Partition: p.Partition,
+				At: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: *cmp.Or(p.Metadata, new("")),
+			}
+			offsets.Add(kadm.OffsetResponse{Offset: at, Err: kerr.ErrorForCode(p.ErrorCode)})
+		}
+	}
+	return offsets
 }
 
 // describeClassicType does not use kadm, which decodes whatever the members have sent without a limit.
@@ -228,6 +282,7 @@ func (l *Leaders) ListGroups(ctx context.Context, states []string, missing *Fail
 	c := l.c
 	req := kmsg.ListGroupsRequest{StatesFilter: states}
 	wire.RequestIdle(&req.UnknownTags)
+	wire.SetHidden(&req.UnknownTags)
 
 	partitions, responses, err := askCoordinatorsOf(ctx, l, OffsetsTopic, func(ctx context.Context, leader *kgo.Broker) (*kmsg.ListGroupsResponse, error) {
 		resp, err := new(req).RequestWith(ctx, leader)
@@ -238,11 +293,13 @@ func (l *Leaders) ListGroups(ctx context.Context, states []string, missing *Fail
 	})
 	missing.Add(err, "list groups: get metadata of topic %s", OffsetsTopic)
 	if partitions == nil {
-		listed, err := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) (groupsByName, error) { return c.listOnAllBrokers(ctx, req) })
+		listed, err := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) (groupListing, error) { return c.listOnAllBrokers(ctx, req) })
 		missing.Add(err, "list groups")
+		missing.Hidden = missing.Hidden || listed.hidden
 		return listed.sorted()
 	}
-	listed, merged := make(groupsByName), make(map[*kmsg.ListGroupsResponse]bool)
+	var listed groupListing
+	merged := make(map[*kmsg.ListGroupsResponse]bool)
 	for _, p := range partitions {
 		r := responses[p]
 		missing.Add(r.Err, "list the groups stored in %v", p)
@@ -252,13 +309,14 @@ func (l *Leaders) ListGroups(ctx context.Context, states []string, missing *Fail
 		merged[r.Value] = true
 		listed.add(r.Value, l.Of(p))
 	}
+	missing.Hidden = missing.Hidden || listed.hidden
 	return listed.sorted()
 }
 
 // listOnAllBrokers is for a user who may not describe the coordinators' topic. With an error, it
 // returns the groups of the brokers that have responded.
-func (c *Client) listOnAllBrokers(ctx context.Context, req kmsg.ListGroupsRequest) (groupsByName, error) {
-	listed := make(groupsByName)
+func (c *Client) listOnAllBrokers(ctx context.Context, req kmsg.ListGroupsRequest) (groupListing, error) {
+	var listed groupListing
 	var failure error
 	for _, shard := range c.Kafka.RequestSharded(ctx, &req) {
 		err := shard.Err
@@ -307,11 +365,19 @@ func askCoordinatorsOf[R any](ctx context.Context, l *Leaders, name string, ask 
 	}), nil
 }
 
-type groupsByName map[string]ListedGroup
+// groupListing merges ListGroups responses. The zero value is empty.
+type groupListing struct {
+	byName map[string]ListedGroup
+	hidden bool
+}
 
-func (m groupsByName) add(resp *kmsg.ListGroupsResponse, coordinator int32) {
+func (m *groupListing) add(resp *kmsg.ListGroupsResponse, coordinator int32) {
+	if m.byName == nil {
+		m.byName = make(map[string]ListedGroup)
+	}
+	m.hidden = m.hidden || wire.HasHidden(&resp.UnknownTags)
 	for _, g := range resp.Groups {
-		m[g.Group] = ListedGroup{
+		m.byName[g.Group] = ListedGroup{
 			Group: g.Group, State: g.GroupState, ProtocolType: g.ProtocolType, Coordinator: coordinator,
 			Type: cmp.Or(strings.ToLower(g.GroupType), classicType), // old brokers have no other
 			Idle: idleMillis(&g.UnknownTags),
@@ -319,8 +385,8 @@ func (m groupsByName) add(resp *kmsg.ListGroupsResponse, coordinator int32) {
 	}
 }
 
-func (m groupsByName) sorted() []ListedGroup {
-	list := slices.AppendSeq(make([]ListedGroup, 0, len(m)), maps.Values(m))
+func (m *groupListing) sorted() []ListedGroup {
+	list := slices.AppendSeq(make([]ListedGroup, 0, len(m.byName)), maps.Values(m.byName))
 	slices.SortFunc(list, func(a, b ListedGroup) int { return cmp.Compare(a.Group, b.Group) })
 	return list
 }

@@ -97,27 +97,29 @@ func shareGroup(g kmsg.ShareGroupDescribeResponseGroup, coordinator int32) Group
 // SharePartitions returns the partitions in which share groups have state, with their start
 // offsets, lag and locks. A partition can have an error of its own.
 func (c *Client) SharePartitions(ctx context.Context, set GroupSet) Results[string, []GroupPartition] {
-	return c.describeShareOffsets(ctx, set, kmsg.Tags{})
+	return onlyVisible(c.describeShareOffsets(ctx, set, kmsg.Tags{}))
 }
 
 // ExportShareGroups is SharePartitions with the groups' deliveries, if the cluster has version 6.
 func (c *Client) ExportShareGroups(ctx context.Context, set GroupSet) Results[string, []GroupPartition] {
 	var tags kmsg.Tags
 	wire.SetDeliveries(&tags, "")
-	return c.describeShareOffsets(ctx, set, tags)
+	return onlyVisible(c.describeShareOffsets(ctx, set, tags))
 }
 
+type visiblePartitions = visible[[]GroupPartition]
+
 // describeShareOffsets sends DescribeShareGroupOffsets requests whose groups have the tagged fields.
-func (c *Client) describeShareOffsets(ctx context.Context, set GroupSet, tags kmsg.Tags) Results[string, []GroupPartition] {
+func (c *Client) describeShareOffsets(ctx context.Context, set GroupSet, tags kmsg.Tags) Results[string, visiblePartitions] {
 	patient := *c
 	patient.Timeouts.Request += shareLeaderWait
-	return AskCoordinators(ctx, &patient, kmsg.ACLOperationDescribe, set, func(ctx context.Context, page []string) (Results[string, []GroupPartition], error) {
+	return AskCoordinators(ctx, &patient, kmsg.ACLOperationDescribe, set, func(ctx context.Context, page []string) (Results[string, visiblePartitions], error) {
 		req := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
 		for _, name := range page {
 			req.Groups = append(req.Groups, kmsg.DescribeShareGroupOffsetsRequestGroup{GroupID: name, UnknownTags: tags})
 		}
 
-		got := make(Results[string, []GroupPartition], len(page))
+		got := make(Results[string, visiblePartitions], len(page))
 		var failure error
 		for _, shard := range c.Kafka.RequestSharded(ctx, req) {
 			if shard.Err != nil {
@@ -125,7 +127,8 @@ func (c *Client) describeShareOffsets(ctx context.Context, set GroupSet, tags km
 				continue
 			}
 			for _, g := range shard.Resp.(*kmsg.DescribeShareGroupOffsetsResponse).Groups {
-				got[g.GroupID] = Result[[]GroupPartition]{Value: sharePartitions(g), Err: kerr.ErrorForCode(g.ErrorCode)}
+				partitions := visiblePartitions{part: sharePartitions(g), hiddenTopics: wire.HasHidden(&g.UnknownTags)}
+				got[g.GroupID] = Result[visiblePartitions]{Value: partitions, Err: kerr.ErrorForCode(g.ErrorCode)}
 			}
 		}
 		return got, failure

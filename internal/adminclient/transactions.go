@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // TransactionsTopic stores the transactional IDs. A partition's leader coordinates the IDs in it.
@@ -123,6 +124,7 @@ func (l *Leaders) ListTransactions(ctx context.Context, f TransactionFilter, mis
 	ask := func(ctx context.Context, node *kgo.Broker) (*kmsg.ListTransactionsResponse, error) {
 		req := kmsg.NewPtrListTransactionsRequest()
 		req.StateFilters, req.ProducerIDFilters, req.DurationFilterMillis = StateNames(f.States), f.ProducerIDs, longerThan
+		wire.SetHidden(&req.UnknownTags)
 		resp, err := req.RequestWith(ctx, node)
 		if err != nil {
 			return nil, err
@@ -147,6 +149,7 @@ func (l *Leaders) ListTransactions(ctx context.Context, f TransactionFilter, mis
 			continue
 		}
 		missing.Add(r.Err, "list the transactions of node %d", node)
+		missing.Hidden = missing.Hidden || r.Value != nil && wire.HasHidden(&r.Value.UnknownTags)
 		for _, t := range cmp.Or(r.Value, new(kmsg.ListTransactionsResponse)).TransactionStates {
 			listed[t.TransactionalID] = ListedTransaction{ID: t.TransactionalID, State: txn.State(t.TransactionState), ProducerID: t.ProducerID, Coordinator: node}
 		}

@@ -70,7 +70,7 @@ func (c *console) refreshRates() {
 
 func (c *console) checkTopicsByLag() {
 	c.logIn("oncall", "topics")
-	c.shows(column("#topics", 7), "None visible", "5", "90")
+	c.shows(column("#topics", 7), "None visible", "5 partial", "90 partial") // without the group "secret"
 	if c.input == "mouse" {
 		c.produce(numberedRecords("audit", 0, 0, 100)...)
 		c.visit("topics?min_rate=0.1")
@@ -158,7 +158,10 @@ func (c *console) checkDeleteGroup() {
 
 func (c *console) checkGroupsWithFewRights() {
 	c.logIn("guest", "topics/payments/groups")
+	c.mentions(".table-note", "The groups that you may not describe are not listed or counted.")
 	c.Click("#groups tbody tr:only-child a", "team-billing")
+	c.mentions("#summary", "30 partial")
+	c.mentions(".view .notice", "leave out topics that you may not describe")
 	c.Click(".view > header button", "Delete")
 	c.submit("Delete")
 	c.mentions("dialog [role=alert]", "needs DELETE on the group")

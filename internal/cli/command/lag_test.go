@@ -84,3 +84,23 @@ func TestMarkersAndOffsetGapsAreNeitherLagNorLoss(outer *testing.T) {
 		})
 	}
 }
+
+func TestLagSaysThatItLeavesOutHiddenTopics(test *testing.T) {
+	t := mirrorTest{test}
+	site := t.startSecuredSite("site")
+	for _, topic := range []string{"seen", "secret"} {
+		t.want("topic create -p 1 "+topic+site.admin, 0)
+		t.want("produce "+topic+site.admin+" < a\n", 0)
+	}
+	const reset = " --topic seen --topic secret --to beginning --execute"
+	t.want("group reset readers"+reset+site.admin, 0)
+	t.want("group reset workers --share"+reset+site.admin, 0)
+	t.want("acl allow site-copier --operation describe --topic seen --group *"+site.admin, 0)
+
+	const note = ` \(without the topics that you may not describe\)`
+	for _, group := range []string{"readers", "workers"} {
+		t.want("group describe "+group+" -F "+site.copier, 0, "lag 1"+note, "!secret")
+		t.want("group describe "+group+" --json -F "+site.copier, 0, `"hidden_topics":true`)
+		t.want("group describe "+group+site.admin, 0, "lag 2\n")
+	}
+}

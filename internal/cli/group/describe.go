@@ -166,7 +166,7 @@ func printDescribedGroups(env cmdutil.Env, list []adminclient.Group, asJSON bool
 		if g.Missed != nil && *g.Missed > 0 {
 			lagText += fmt.Sprintf(", missed %d", *g.Missed)
 		}
-		_ = escape.Linef(out, "%s: %s, coordinator %d, %s", escape.Name(g.Group), strings.Join(about, ", "), g.Coordinator, lagText)
+		_ = escape.Linef(out, "%s: %s, coordinator %d, %s", escape.Name(g.Group), strings.Join(about, ", "), g.Coordinator, lagText+hiddenNote(&g))
 		if len(g.Partitions)+len(g.Members) > 0 {
 			_ = groupTable(&g).Print(out)
 		}
@@ -183,6 +183,14 @@ func printDescribedGroups(env cmdutil.Env, list []adminclient.Group, asJSON bool
 	return out.Flush()
 }
 
+// hiddenNote returns what must follow a group's totals.
+func hiddenNote(g *adminclient.Group) string {
+	if g.HiddenTopics {
+		return " (without the topics that you may not describe)"
+	}
+	return ""
+}
+
 // printShareGroup leaves its write errors in out.
 func printShareGroup(out *bufio.Writer, g *adminclient.Group) {
 	lagText := "no start offsets"
@@ -190,7 +198,7 @@ func printShareGroup(out *bufio.Writer, g *adminclient.Group) {
 		lagText = "lag " + cmdutil.NumberOr(g.Lag, "?")
 	}
 	members := humanize.Count(int64(len(g.Members)), "member")
-	_ = escape.Linef(out, "%s: share group, %s, %s, coordinator %d, %s", escape.Name(g.Group), g.State, members, g.Coordinator, lagText)
+	_ = escape.Linef(out, "%s: share group, %s, %s, coordinator %d, %s", escape.Name(g.Group), g.State, members, g.Coordinator, lagText+hiddenNote(g))
 
 	if len(g.Partitions) > 0 {
 		_ = shareTable(g).Print(out)

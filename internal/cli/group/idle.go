@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -142,6 +143,7 @@ func describeIdle(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection, l
 // dry run, and otherwise a notice.
 func (o deleteIdleOptions) confirm(ctx context.Context, env cmdutil.Env, groups []adminclient.Group) error {
 	var unread int64
+	var note string
 	t := cmdutil.NewTable("GROUP", "IDLE", "LAG", "TOPICS")
 	for _, g := range groups {
 		var topics []string
@@ -151,7 +153,8 @@ func (o deleteIdleOptions) confirm(ctx context.Context, env cmdutil.Env, groups 
 		if len(topics) == 0 {
 			topics = []string{"-"}
 		}
-		t.Add(g.Group, formatIdle(g.Idle), cmdutil.NumberOr(g.Lag, "-"), strings.Join(slices.Compact(topics), ","))
+		t.Add(g.Group, formatIdle(g.Idle), cmdutil.NumberOr(g.Lag, "-"), strings.Join(slices.Compact(topics), ",")+hiddenNote(&g))
+		note = cmp.Or(note, hiddenNote(&g))
 
 		if g.Lag != nil {
 			unread += *g.Lag
@@ -171,9 +174,9 @@ func (o deleteIdleOptions) confirm(ctx context.Context, env cmdutil.Env, groups 
 		return err
 	}
 
-	loss := fmt.Sprintf("this deletes the committed offsets of %s, with %s not read yet; "+
+	loss := fmt.Sprintf("this deletes the committed offsets of %s, with %s not read yet%s; "+
 		"a consumer that comes back skips or repeats records, as its auto.offset.reset says",
-		humanize.Count(int64(len(groups)), "group"), cmdutil.FormatRecords(unread))
+		humanize.Count(int64(len(groups)), "group"), cmdutil.FormatRecords(unread), note)
 	switch {
 	case o.dryRun:
 		env.Reporter().Printf("%s", loss)

@@ -12,9 +12,10 @@ import (
 
 type listedGroup struct {
 	adminclient.ListedGroup
-	Lag       *int64     `json:"lag"`
-	Missed    *int64     `json:"missed"`
-	Committed *offsetSum `json:"committed_offsets"`
+	Lag          *int64     `json:"lag"`
+	Missed       *int64     `json:"missed"`
+	Committed    *offsetSum `json:"committed_offsets"`
+	HiddenTopics bool       `json:"hidden_topics,omitempty"`
 	// These are only for a share group.
 	Locked      *int64 `json:"locked,omitempty"`
 	DeadLetters *int64 `json:"waiting_dead_letters,omitempty"`
@@ -66,12 +67,14 @@ func listGroups(c *call) (any, error) {
 	rows := []listedGroup{}
 	for g := range scan.describe(c.ctx, listed, func(name string) bool { return !ofTopic || name == topic }) {
 		if ofTopic && len(g.Partitions) == 0 {
+			missing.Hidden = missing.Hidden || g.denied()
 			if !g.hidden() {
 				missing.Add(g.err, "find out whether group %.200q reads the topic", g.listed.Group)
 			}
 			continue
 		}
 		row := listedGroup{ListedGroup: g.listed, Lag: g.Lag, Missed: g.Missed, Locked: g.Locked, DeadLetters: g.DeadLetters, Delayed: g.Delayed}
+		row.HiddenTopics = g.HiddenTopics && !ofTopic
 		if g.err == nil {
 			row.Members, row.Committed = new(len(g.Members)), sumCommittedOffsets(g.Group, scan.leaders.Topics)
 		} else if !errors.Is(g.err, adminclient.ErrNoGroup) {
@@ -85,6 +88,7 @@ func listGroups(c *call) (any, error) {
 	return struct {
 		Groups   []listedGroup `json:"groups"`
 		Total    int           `json:"total"`
+		Hidden   bool          `json:"hidden_groups,omitempty"`
 		Warnings []string      `json:"warnings,omitempty"`
-	}{rows, total, warnings(missing.Summary())}, nil
+	}{rows, total, missing.Hidden, warnings(missing.Summary())}, nil
 }

@@ -49,8 +49,11 @@ type scannedGroup struct {
 // hidden reports whether the group was deleted since it was listed, or the caller may not describe
 // it or its members. DESCRIBE on the cluster lists such groups too.
 func (g scannedGroup) hidden() bool {
-	return errors.Is(g.err, adminclient.ErrNoGroup) || errors.Is(g.err, kerr.GroupAuthorizationFailed) || membersWithheld(g.err)
+	return errors.Is(g.err, adminclient.ErrNoGroup) || g.denied() || membersWithheld(g.err)
 }
+
+// denied reports whether the caller may not describe the group, so that its offsets are unknown.
+func (g scannedGroup) denied() bool { return errors.Is(g.err, kerr.GroupAuthorizationFailed) }
 
 // membersWithheld reports whether the description of a share group or a group of KIP-848 has failed
 // because its members read a topic that the caller may not describe.

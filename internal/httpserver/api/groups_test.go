@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -268,4 +269,68 @@ func TestGroupsObeyACLs(t *testing.T) {
 	c.do(t, "POST", path, `{"topic":"guarded","to":"end"}`, asHeader, viewer).want(t, 200, nil)
 	c.do(t, "POST", path, `{"topic":"guarded","to":"end","execute":true}`, asHeader, viewer).wantError(t, 403, "GROUP_AUTHORIZATION_FAILED")
 	c.do(t, "POST", path, `{"topic":"guarded","to":"end"}`, asHeader, "User:nobody").wantError(t, 403, "GROUP_AUTHORIZATION_FAILED")
+}
+
+func TestLagSaysThatItLeavesOutHiddenTopics(t *testing.T) {
+	t.Parallel()
+	c := shared(t)
+	for _, topic := range []string{"partial-seen", "partial-secret", "partial-deleted"} {
+		c.fillForGroups(t, topic)
+	}
+	for group, topics := range map[string][]string{
+		"partial-readers": {"partial-seen", "partial-secret"},
+		"partial-workers": {"partial-seen", "partial-secret"},
+		"partial-whole":   {"partial-seen", "partial-deleted"},
+		"unseen-readers":  {"partial-seen"},
+	} {
+		for _, topic := range topics {
+			body := fmt.Sprintf(`{"topic":%q,"to":"start","execute":true,"share":%t}`, topic, group == "partial-workers")
+			eventually(t, func() bool { return c.do(t, "POST", "/v1/groups/"+group+"/reset", body).status == 200 })
+		}
+	}
+	c.do(t, "DELETE", "/v1/topics/partial-deleted", "").want(t, 200, nil)
+
+	// With DESCRIBE on the cluster, a user lists the groups that it may not describe.
+	const viewer, lister = "User:partial-viewer", "User:partial-lister"
+	describe := func() *kadm.ACLBuilder {
+		return kadm.NewACLs().ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpDescribe)
+	}
+	for _, acls := range []*kadm.ACLBuilder{
+		describe().Allow(viewer, lister).Groups("partial-readers", "partial-workers", "partial-whole").Topics("partial-seen"),
+		describe().Allow(lister).Clusters(),
+	} {
+		_, err := c.admin.CreateACLs(testContext(t), acls)
+		must(t, err)
+	}
+	for _, node := range c.nodes {
+		eventually(t, func() bool { return node.Node().Refresh(t.Context()) == nil })
+	}
+
+	for _, request := range []struct{ user, path, lag, marks string }{
+		{viewer, "groups/partial-readers", `"lag":8,`, "topics"},
+		{viewer, "groups/partial-workers", `"lag":8,`, "topics"},
+		{viewer, "groups/partial-whole", `"lag":8,`, ""},
+		{"", "groups/partial-readers", `"lag":16,`, ""},
+		{"", "groups/partial-workers", `"lag":16,`, ""},
+		{viewer, "groups?search=partial-", `"lag":8,`, "topics topics groups"},
+		{lister, "groups?search=partial-", `"lag":8,`, "topics topics"},
+		{lister, "groups?topic=partial-seen", `"lag":8,`, "groups"},
+		{viewer, "topics?activity=true", `"max_lag":8,`, "groups topics"},
+		{lister, "topics?activity=true", `"max_lag":8,`, "groups topics"},
+		{"", "topics?activity=true&search=partial-seen", `"max_lag":8,`, ""},
+	} {
+		var body string
+		eventually(t, func() bool { // until the partitions' leaders are known
+			body = string(c.do(t, "GET", "/v1/"+request.path, "", asHeader, request.user).body)
+			return strings.Contains(body, request.lag) && !strings.Contains(body, `"lag":null`)
+		})
+
+		var marks []string
+		for _, match := range regexp.MustCompile(`"hidden_(\w+)":true`).FindAllStringSubmatch(body, -1) {
+			marks = append(marks, match[1])
+		}
+		if strings.Join(marks, " ") != request.marks || request.user != "" && strings.Contains(body, "secret") {
+			t.Errorf("%+v: got %s", request, body)
+		}
+	}
 }

@@ -1156,13 +1156,16 @@ components:
               locked: {$ref: "#/components/schemas/Locked"}
               waiting_dead_letters: {$ref: "#/components/schemas/WaitingDeadLetters"}
               delayed: {$ref: "#/components/schemas/Delayed"}
+              hidden_topics: {$ref: "#/components/schemas/HiddenTopics"}
               committed_offsets: {$ref: "#/components/schemas/OffsetSum"}
         total: {$ref: "#/components/schemas/Total"}
+        hidden_groups: {type: boolean, description: "Present and true if groups were left out that the caller may not describe, whatever their names and topics."}
         warnings: {$ref: "#/components/schemas/Warnings"}
     Idle: {type: integer, format: int64, nullable: true, description: "How long a consumer group has had no member and no commit, in milliseconds. Null for a share group, and below cluster version 6."}
     Locked: {type: integer, format: int64, description: "Only for a share group, if it is known. The part of the lag that is locked to members."}
     WaitingDeadLetters: {type: integer, format: int64, description: "Only for a share group, if it is known. The part of the lag that has failed, and waits for its dead letters."}
     Delayed: {type: integer, format: int64, description: "Only for a share group, if it is not 0. The part of the lag that waits for its next attempt."}
+    HiddenTopics: {type: boolean, description: "Present and true if the group's totals and partitions leave out topics that the caller may not describe."}
     OffsetSum:
       type: object
       nullable: true
@@ -1193,6 +1196,7 @@ components:
         locked: {$ref: "#/components/schemas/Locked"}
         waiting_dead_letters: {$ref: "#/components/schemas/WaitingDeadLetters"}
         delayed: {$ref: "#/components/schemas/Delayed"}
+        hidden_topics: {$ref: "#/components/schemas/HiddenTopics"}
         members:
           type: array
           items:
@@ -1379,6 +1383,7 @@ components:
               coordinator: {type: integer, format: int32}
               age_ms: {type: integer, format: int64, nullable: true, description: The time since the open transaction began. Also null if none is open.}
         total: {$ref: "#/components/schemas/Total"}
+        hidden_transactions: {type: boolean, description: "Present and true if transactional IDs were left out that the caller may not describe, whatever their names."}
         warnings: {$ref: "#/components/schemas/Warnings"}
     Transaction:
       type: object
@@ -1425,6 +1430,7 @@ components:
               cleanup_policy: {type: string, nullable: true}
               activity: {$ref: "#/components/schemas/TopicActivity"}
         total: {$ref: "#/components/schemas/Total"}
+        hidden_topics: {type: boolean, description: "Present and true if topics were left out that the caller may not describe, whatever their names. Internal topics do not count."}
         warnings: {$ref: "#/components/schemas/Warnings"}
     TopicActivity:
       type: object
@@ -1434,6 +1440,7 @@ components:
         end_offsets: {$ref: "#/components/schemas/OffsetSum"}
         max_lag: {type: integer, format: int64, nullable: true, description: "The largest lag in this topic among the groups that the caller may describe, or 0 without any."}
         max_lag_group: {type: string, nullable: true, description: The group with that lag. Also null if no group has committed an offset.}
+        hidden_groups: {type: boolean, description: "Present and true if there are groups that the caller may not describe. They may have a larger lag."}
     NewTopic:
       type: object
       required: [topic]

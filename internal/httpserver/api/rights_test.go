@@ -220,6 +220,9 @@ func (r *rightsTest) wantDenied(t *testing.T, c routeCase, why string) {
 		if !c.lists {
 			c.wantNamesRight(t, got, nil)
 		}
+		if c.lists && !strings.Contains(body, `"total":0,"hidden_`) {
+			t.Fatalf("%s: %s does not say that its total leaves something out", why, body)
+		}
 		absent := r.send(t, c, "absent-topic", "absent-group", asApp("hunter2")...)
 		renamed := strings.NewReplacer("absent-topic", hiddenTopic, "absent-group", r.group).Replace(string(absent.body))
 		alike := absent.status == want && body == renamed
@@ -283,6 +286,9 @@ func (r *rightsTest) check(t *testing.T, c routeCase) {
 	has := func(text string) bool { return strings.Contains(string(got.body), text) }
 	if got.status >= 300 || !has(c.shows) || c.omits && (has(hiddenConfig) || !has(`"bytes":null`)) {
 		t.Errorf("with the needed rights: %d %.2000s, want %+v", got.status, got.body, c)
+	}
+	if c.lists && has(`"total":1,"hidden_`) {
+		t.Errorf("nothing is hidden, but the response is %.2000s", got.body)
 	}
 	if has(`_AUTHORIZATION_FAILED: `) || c.omits && !(has("needs DESCRIBE on the cluster") && has("needs DESCRIBE_CONFIGS on the topic")) {
 		t.Errorf("a warning does not name its right: %.2000s", got.body)

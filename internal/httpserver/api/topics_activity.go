@@ -12,6 +12,8 @@ type topicActivity struct {
 	// MaxLag is nil if the lag of any group that may read the topic is unknown.
 	MaxLag      *int64  `json:"max_lag"`
 	MaxLagGroup *string `json:"max_lag_group"` // also nil if no group has committed an offset
+	// HiddenGroups means that MaxLag leaves out groups, which may or may not read the topic.
+	HiddenGroups bool `json:"hidden_groups,omitempty"`
 }
 
 // topicActivities returns the activity of each topic. The call must have a client of its own.
@@ -34,6 +36,7 @@ func (c *call) topicActivities(details []kadm.TopicDetail, missing *adminclient.
 	listed := scan.leaders.ListGroups(c.ctx, nil, &unread)
 	if unread.Err() == nil {
 		for g := range scan.describe(c.ctx, listed, func(topic string) bool { return activities[topic] != nil }) {
+			unread.Hidden = unread.Hidden || g.denied()
 			if !g.hidden() {
 				unread.Add(g.err, "describe group %.200q", g.listed.Group)
 			}
@@ -41,6 +44,9 @@ func (c *call) topicActivities(details []kadm.TopicDetail, missing *adminclient.
 				activities[topic].addLag(g.listed.Group, lag)
 			}
 		}
+	}
+	for _, a := range activities {
+		a.HiddenGroups = unread.Hidden
 	}
 	if err := unread.Summary(); err != nil { // such a group may read any topic
 		missing.AddError(err)

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 const cleanupPolicySetting = "cleanup.policy"
@@ -20,6 +21,7 @@ const cleanupPolicySetting = "cleanup.policy"
 type topicList struct {
 	Topics   []listedTopic `json:"topics"`
 	Total    int           `json:"total"`
+	Hidden   bool          `json:"hidden_topics,omitempty"`
 	Warnings []string      `json:"warnings,omitempty"`
 }
 
@@ -51,7 +53,9 @@ func listTopics(c *call) (any, error) {
 	if err = cmp.Or(listErr, internalErr, err); err != nil {
 		return nil, err
 	}
-	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(c.ctx, c.local())
+	req := kmsg.NewPtrMetadataRequest()
+	wire.SetHidden(&req.UnknownTags)
+	resp, err := req.RequestWith(c.ctx, c.local())
 	if err != nil {
 		return nil, fmt.Errorf("list topics: %w", err)
 	}
@@ -88,7 +92,7 @@ func listTopics(c *call) (any, error) {
 	if l.value != nil {
 		rows = l.sortedPage(rows)
 	}
-	return topicList{rows, len(found), warnings(errors.Join(missing.Summary(), missingActivity.Summary()))}, nil
+	return topicList{rows, len(found), wire.HasHidden(&resp.UnknownTags), warnings(errors.Join(missing.Summary(), missingActivity.Summary()))}, nil
 }
 
 // summarizeTopics adds sizes and settings to the metadata of topics.

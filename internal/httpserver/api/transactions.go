@@ -74,8 +74,9 @@ func listTransactions(c *call) (any, error) {
 	return struct {
 		Transactions []adminclient.ListedTransaction `json:"transactions"`
 		Total        int                             `json:"total"`
+		Hidden       bool                            `json:"hidden_transactions,omitempty"`
 		Warnings     []string                        `json:"warnings,omitempty"`
-	}{rows, len(all), warnings(missing.Summary())}, nil
+	}{rows, len(all), missing.Hidden, warnings(missing.Summary())}, nil
 }
 
 func getTransaction(c *call) (any, error) {

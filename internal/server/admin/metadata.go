@@ -39,8 +39,15 @@ func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
 	if withVersion {
 		size += wire.ClusterVersionBytes
 	}
+	hides := wire.HasHidden(&req.UnknownTags) && hidesTopics(&guard)
+	if hides {
+		size += wire.HiddenBytes
+	}
 	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrMetadataResponse()
+		if hides {
+			wire.SetHidden(&resp.UnknownTags)
+		}
 		if withVersion {
 			wire.SetClusterVersion(resp, uint16(h.Node.Topics().Version()))
 		}
@@ -190,6 +197,12 @@ func allRows(guard *request.Guard) []metadataRow {
 		rows[i] = metadataRow{topic: topic, name: &topic.Name}
 	}
 	return rows
+}
+
+// hidesTopics reports whether allRows leaves out a topic that is not internal. Hardly any user may
+// describe the internal ones.
+func hidesTopics(guard *request.Guard) bool {
+	return slices.ContainsFunc(guard.View.All(), func(t *metadata.Topic) bool { return !t.Internal() && !guard.ListsTopic(t.Name) })
 }
 
 // metadataByID resolves a topic by ID, which is supported from v12 (KIP-516).

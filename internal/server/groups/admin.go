@@ -32,11 +32,11 @@ func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error
 	}
 	wantsState, wantsType := filterOf(req.StatesFilter), filterOf(req.TypesFilter)
 	guard := c.Guard(c.Ctx)
-	listed = slices.DeleteFunc(listed, func(g coordinator.Summary) bool {
-		return !wantsState(g.State) || !wantsType(g.Type) || !guard.ListsGroup(g.Group)
-	})
+	listed = slices.DeleteFunc(listed, func(g coordinator.Summary) bool { return !wantsState(g.State) || !wantsType(g.Type) })
+	selected := len(listed)
+	listed = slices.DeleteFunc(listed, func(g coordinator.Summary) bool { return !guard.ListsGroup(g.Group) })
 	wantsIdle := reportsIdle(&guard, &req.UnknownTags)
-	const response, row = 16, 48 + wire.IdleBytes // upper bounds on the fixed parts
+	const response, row = 16 + wire.HiddenBytes, 48 + wire.IdleBytes // upper bounds on the fixed parts
 	size := response
 	for i := range listed {
 		size += row + len(listed[i].Group) + len(listed[i].ProtocolType)
@@ -48,6 +48,9 @@ func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error
 	}
 	if resp.ErrorCode != int16(errcode.None) {
 		return c.Reply(response, func() kmsg.Response { return resp })
+	}
+	if len(listed) < selected && wire.HasHidden(&req.UnknownTags) {
+		wire.SetHidden(&resp.UnknownTags)
 	}
 	return request.ReplyRows(c, size, resp, &resp.Groups, len(listed), func(i int) kmsg.ListGroupsResponseGroup {
 		row, g := kmsg.NewListGroupsResponseGroup(), listed[i]

@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -46,11 +47,12 @@ func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) err
 	}
 	caller, done := h.readingCallerOf(c)
 	defer done()
-	results := h.currentOffsets(c, caller, &find, listed, queries)
+	results, hidden := h.currentOffsets(c, caller, &find, listed, queries)
 	h.startIfEmpty(c, find.View, listed, queries, results)
 	for i := range fetches {
 		if f := &fetches[i]; !f.repeated {
 			f.Result, results = results[0], results[1:]
+			f.hidden = hidden[req.Groups[i].Group]
 			if f.Err == nil {
 				f.Err = size.grow(f.committedBytes())
 			}
@@ -68,11 +70,12 @@ func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) err
 }
 
 // Upper bounds on the fixed parts of an OffsetFetch response.
-const fetchedGroupBytes, fetchedTopicBytes, fetchedPartitionBytes = 16, 24, 24
+const fetchedGroupBytes, fetchedTopicBytes, fetchedPartitionBytes = 16 + wire.HiddenBytes, 24, 24
 
 // groupFetch is the part of an OffsetFetch for one consumer group.
 type groupFetch struct {
 	repeated bool // the request has named the group before
+	hidden   bool // the group has offsets in topics that the client may not describe
 	// topics has a row without an offset for each requested partition. It is nil if all committed
 	// offsets are requested.
 	topics []kmsg.OffsetFetchResponseGroupTopic
@@ -173,6 +176,9 @@ func (f *groupFetch) row(version int16, group string) kmsg.OffsetFetchResponseGr
 		out.ErrorCode = errcode.OfGroup(f.Err)
 	case f.topics == nil:
 		out.Topics = offsetsByTopic(f.Value)
+		if f.hidden {
+			wire.SetHidden(&out.UnknownTags)
+		}
 	default:
 		out.Topics = f.topics
 		committed := f.Value
@@ -214,24 +220,18 @@ func fillOffset(row *kmsg.OffsetFetchResponseGroupTopicPartition, c store.Commit
 
 // currentOffsets returns the committed offsets for each query, omitting those of topics that are
 // not listed, of deleted topics even if the name was reused, and of added partitions that do not
-// exist. find must come from LeasedResolver.
+// exist. hidden has the groups with offsets in existing topics that are not listed. find must come
+// from LeasedResolver.
 func (h *Handler) currentOffsets(c *request.Call, caller coordinator.Caller, find *request.TopicResolver,
 	listed func(topic string) bool, queries []coordinator.OffsetQuery,
-) []coordinator.Result[[]store.Committed] {
+) (_ []coordinator.Result[[]store.Committed], hidden map[string]bool) {
 	type result = coordinator.Result[[]store.Committed]
 	unconfirmed := func() []result { return slices.Repeat([]result{{Err: coordinator.ErrNotCoordinator}}, len(queries)) }
 	if find.Unconfirmed {
-		return unconfirmed()
+		return unconfirmed(), nil
 	}
 	results := forAuthorized(&find.Guard, queries, func(q coordinator.OffsetQuery) string { return q.Group },
 		func(queries []coordinator.OffsetQuery) []result { return h.coordinator.Committed(caller, queries) })
-	for _, r := range results {
-		for i := range r.Value {
-			if o := &r.Value[i]; o.Offset != nil && !listed(o.Topic) {
-				o.Offset = nil
-			}
-		}
-	}
 	outdated := func(o store.Committed) bool {
 		if o.Offset == nil {
 			return false
@@ -239,12 +239,26 @@ func (h *Handler) currentOffsets(c *request.Call, caller coordinator.Caller, fin
 		topic, ok := find.View.ByName(o.Topic)
 		return !ok || topic.ID != o.Offset.TopicID || o.Added && int(o.Index) >= len(topic.Partitions)
 	}
+
+	hidden = make(map[string]bool)
+	for n, r := range results {
+		for i, o := range r.Value {
+			if o.Offset == nil || listed(o.Topic) {
+				continue
+			}
+			if !outdated(o) {
+				hidden[queries[n].Group] = true
+			}
+			r.Value[i].Offset = nil
+		}
+	}
+
 	if !slices.ContainsFunc(results, func(r result) bool { return slices.ContainsFunc(r.Value, outdated) }) {
-		return results
+		return results, hidden
 	}
 	*find = c.ConfirmedResolver(c.Ctx)
 	if find.Unconfirmed { // the topic or partition may be newer than the view
-		return unconfirmed()
+		return unconfirmed(), nil
 	}
 	for _, r := range results {
 		for i, o := range r.Value {
@@ -252,12 +266,12 @@ func (h *Handler) currentOffsets(c *request.Call, caller coordinator.Caller, fin
 				continue
 			}
 			if topic, ok := find.View.ByName(o.Topic); ok && o.Added && topic.ID != o.Offset.TopicID {
-				return unconfirmed() // the coordinator did not know the topic yet, so the client must ask again
+				return unconfirmed(), nil // the coordinator did not know the topic yet, so the client must ask again
 			}
 			r.Value[i].Offset = nil
 		}
 	}
-	return results
+	return results, hidden
 }
 
 // offsetsByTopic builds response rows for current offsets that are sorted by topic.

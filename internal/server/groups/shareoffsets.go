@@ -52,7 +52,7 @@ func (h *Handler) DescribeShareGroupOffsets(c *request.Call, req *kmsg.DescribeS
 		if err != nil {
 			*g = describedOffsets{failure: h.rowErrorOf(err)}
 		}
-		size += responseSize(shareTopicBytes + len(requested.GroupID) + len(g.failure.text))
+		size += responseSize(shareTopicBytes + wire.HiddenBytes + len(requested.GroupID) + len(g.failure.text))
 	}
 
 	ctx, cancel := h.ChangeContext(c, 0)
@@ -74,6 +74,9 @@ func (h *Handler) DescribeShareGroupOffsets(c *request.Call, req *kmsg.DescribeS
 	return request.ReplyRows(c, int(size), resp, &resp.Groups, len(groups), func(i int) kmsg.DescribeShareGroupOffsetsResponseGroup {
 		row := kmsg.DescribeShareGroupOffsetsResponseGroup{GroupID: req.Groups[i].GroupID, Topics: groups[i].topics}
 		row.ErrorCode, row.ErrorMessage = groups[i].failure.fields()
+		if groups[i].hidden {
+			wire.SetHidden(&row.UnknownTags)
+		}
 		return row
 	})
 }
@@ -129,6 +132,7 @@ type describedOffsets struct {
 	failure rowError
 	topics  []shareOffsetsTopic
 	started []startedPartition
+	hidden  bool // topics lacks some that the client may not describe
 }
 
 // startedPartition is one of sharegroup.Groups.Starts, with its row of the response.
@@ -162,6 +166,8 @@ func (g *describedOffsets) plan(find *request.TopicResolver, requested []kmsg.De
 		topic, exists := find.View.ByID(positions[0].Offset.TopicID)
 		if exists && find.ListsTopic(name) {
 			g.addTopic(name, topic, rowError{}, positions[:n])
+		} else if exists {
+			g.hidden = true
 		}
 		positions = positions[n:]
 	}

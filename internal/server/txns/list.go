@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/regexpsize"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -35,9 +36,10 @@ func (h *Handler) ListTransactions(c *request.Call, req *kmsg.ListTransactionsRe
 
 	// No node would list the IDs of a partition without a leader.
 	var listed []txn.Description
+	var hidden bool
 	code := errcode.CoordinatorLoadInProgress
 	if ok && !h.HasLeaderlessPartition(metadata.TransactionsTopic) {
-		listed, code = h.list(ctx, c, req)
+		listed, hidden, code = h.list(ctx, c, req)
 	}
 
 	const row, filterRow = 32, 4 // upper bounds on the fixed parts
@@ -55,6 +57,10 @@ func (h *Handler) ListTransactions(c *request.Call, req *kmsg.ListTransactionsRe
 		return c.Reply(shortResponseBytes, func() kmsg.Response { return resp })
 	}
 
+	if hidden && wire.HasHidden(&req.UnknownTags) {
+		wire.SetHidden(&resp.UnknownTags)
+		size += wire.HiddenBytes
+	}
 	resp.UnknownStateFilters = unknownStates(req.StateFilters)
 	for _, state := range resp.UnknownStateFilters {
 		size += filterRow + len(state)
@@ -83,33 +89,37 @@ func unknownStates(filters []string) (unknown []string) {
 	return unknown
 }
 
-// list returns the transactional IDs that pass the request's filters and the ACLs.
+// list returns the transactional IDs that pass the request's filters and the ACLs. hidden means that
+// the ACLs have removed some. It ignores the pattern, with which a client could find out their names.
 func (h *Handler) list(
 	ctx context.Context, c *request.Call, req *kmsg.ListTransactionsRequest,
-) ([]txn.Description, errcode.Code) {
+) (_ []txn.Description, hidden bool, _ errcode.Code) {
 	matches, ok := compilePattern(req.TransactionalIDPattern)
 	if !ok {
-		return nil, errcode.InvalidRegularExpression
+		return nil, false, errcode.InvalidRegularExpression
 	}
 
 	guard := c.Guard(ctx)
 	all, err := h.coordinator.List(ctx, filterOf(req, h.Now().UnixMilli()))
 	if err != nil {
-		return nil, codeOf(c, &guard, err)
+		return nil, false, codeOf(c, &guard, err)
 	}
 
 	// The client's pattern may be slow. So it runs outside the coordinator, counts toward the
 	// client's quota, and is skipped once the request has timed out.
 	defer c.Meter.StartWork().End()
 	listed := slices.DeleteFunc(all, func(d txn.Description) bool {
-		return ctx.Err() != nil ||
-			!guard.Allows(acl.Describe, acl.TransactionalID(d.TransactionalID)) ||
-			!matches(d.TransactionalID)
+		if ctx.Err() != nil {
+			return true
+		}
+		allowed := guard.Allows(acl.Describe, acl.TransactionalID(d.TransactionalID))
+		hidden = hidden || !allowed
+		return !allowed || !matches(d.TransactionalID)
 	})
 	if ctx.Err() != nil {
-		return nil, errcode.CoordinatorLoadInProgress
+		return nil, false, errcode.CoordinatorLoadInProgress
 	}
-	return listed, errcode.None
+	return listed, hidden, errcode.None
 }
 
 // filterOf returns the filters by state, producer ID and duration, as a cheap function that may

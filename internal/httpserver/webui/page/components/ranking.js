@@ -78,6 +78,7 @@ export function rankedTable({ list, noun, key, measures, columns, order = "name"
   const page = sorted(matching, sort, measures).slice(offset, offset + limit);
   const rows = holdUnderFocus(page, list.rows, key);
   const notes = [
+    list.hidden && `The ${noun}s that you may not describe are not listed or counted.`,
     unsure > 0 && `Includes ${plural(unsure, noun)} for which a filtered value is unknown.`,
     list.pauseMs >= notedPauseMs &&
       `Refreshes every ${Math.round(list.pauseMs / 1000)} s, to limit the load on the cluster.`,

@@ -15,7 +15,7 @@ import { name } from "../lib/text.js";
  *
  * @param {import("../views/group.js").Group} group
  */
-export function openDeleteGroup({ group, type, member_count, lag }) {
+export function openDeleteGroup({ group, type, member_count, lag, hidden_topics }) {
   const share = type === "share";
   openDialog(() => ({
     title: share ? "Delete share group" : "Delete consumer group",
@@ -38,6 +38,7 @@ export function openDeleteGroup({ group, type, member_count, lag }) {
         " says. It either reads all records again, or skips ",
         lag ? `the lag of ${plural(lag, "record")} and ` : "",
         "all that is written until then.",
+        hidden_topics && " The group may also have a lag in topics that you may not describe.",
       ),
       member_count
         ? notice(

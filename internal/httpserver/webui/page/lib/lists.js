@@ -17,6 +17,7 @@ const pauseMsMax = 60_000;
  * @typedef {object} List
  * @property {T[]} rows in the order of their names
  * @property {number} total which exceeds the rows in a very large cluster
+ * @property {boolean} hidden whether the total leaves out rows that the user may not describe
  * @property {string[]} [warnings]
  * @property {number} pauseMs the time until the next request
  */
@@ -36,12 +37,14 @@ export function useList(kind, params, withRates) {
   /** @type {import("./resources.js").Load<List<T>>} */
   const load = async (signal) => {
     const started = performance.now();
-    const { [kind]: rows, total, warnings } = await get(url, signal, timeoutMs);
+    const list = await get(url, signal, timeoutMs);
     const tookMs = performance.now() - started;
     const pauseMs = Math.min(Math.max(refreshMs, pauseFactor * tookMs), pauseMsMax);
     pauses.set(kind, pauseMs);
     // Unlike performance.now, Date.now advances while the computer sleeps.
-    return { rows: withRates(rows, (Date.now() - tookMs / 2) / 1000), total, warnings, pauseMs };
+    const rows = withRates(list[kind], (Date.now() - tookMs / 2) / 1000);
+    const hidden = Boolean(list[`hidden_${kind}`]);
+    return { rows, total: list.total, hidden, warnings: list.warnings, pauseMs };
   };
   // Only the lists of one topic may stand in for each other while they load.
   return useLoader(`${kind} ${params.topic ?? ""}?${url}`, load, pauses.get(kind) ?? refreshMs);

@@ -237,6 +237,7 @@
  * @property {number} [locked]
  * @property {number} [delayed]
  * @property {number} [waiting_dead_letters]
+ * @property {boolean} [hidden_topics]
  */
 
 /**

@@ -47,6 +47,8 @@ export function groupView(groupName) {
           h(
             "div.stack",
             {},
+            data.hidden_topics &&
+              notice("info", "The totals and offsets leave out topics that you may not describe."),
             deadLetterNotice(data),
             card({ id: "summary" }, summary(data)),
             card({ id: "members", title: "Members" }, members(data)),

@@ -120,7 +120,7 @@ function groupTable(list, topic) {
 
 /** @param {Row} group */
 function listedLag(group) {
-  if (group.committed_offsets?.partition_count === 0)
+  if (group.committed_offsets?.partition_count === 0 && !group.hidden_topics)
     return muted(isShare(group) ? "Not started" : "No commit");
   if (!group.waiting_dead_letters) return groupLag(group);
   const title = "Failed records that wait until their dead letters are written";
@@ -144,9 +144,25 @@ export function groupState(state) {
   return badge(state === "Stable" ? "good" : state === "Empty" ? "neutral" : "warning", state);
 }
 
-/** @param {{ lag: number | null, missed: number | null }} position of a group or in one partition */
-export function groupLag({ lag, missed }) {
-  if (!missed) return count(lag);
+/**
+ * Marks a lag that leaves something out.
+ *
+ * @param {"topics" | "groups"} hidden
+ */
+export function partialMark(hidden) {
+  const title = `Without the ${hidden} that you may not describe`;
+  return [" ", h("span", { title }, badge("neutral", "partial"))];
+}
+
+/**
+ * @param {{ lag: number | null, missed: number | null, hidden_topics?: boolean }} position of a
+ *   group or in one partition
+ */
+export function groupLag({ lag, missed, hidden_topics: partial }) {
   const title = "Records that were deleted before the group committed them";
-  return [count(lag), " ", h("span", { title }, badge("warning", [count(missed), " missed"]))];
+  return [
+    count(lag),
+    Boolean(missed) && [" ", h("span", { title }, badge("warning", [count(missed), " missed"]))],
+    partial && partialMark("topics"),
+  ];
 }

@@ -30,8 +30,10 @@ const topicsShown = 8;
 export function overviewView({ cluster, stats }) {
   const topics = use(apiURL(["topics"], { limit: topicsShown }), 5000);
   const total = topics.data?.total;
+  const hidden = Boolean(topics.data?.hidden_topics);
   const all =
-    total > topicsShown && h("a", { href: link(["topics"]) }, `All ${count(total)} topics`);
+    total > topicsShown &&
+    h("a", { href: link(["topics"]) }, `All ${count(total)} ${hidden ? "visible " : ""}topics`);
   const topicsCard = card(
     { id: "topics", title: "Topics", actions: all },
     loaded(topics, (data) => topicTable(data.topics)),
@@ -53,7 +55,7 @@ export function overviewView({ cluster, stats }) {
       : [
           card(
             { id: "health" },
-            loaded(cluster, (data) => summary(data, total)),
+            loaded(cluster, (data) => summary(data, total, hidden)),
           ),
           connect,
           trafficCards(stats),
@@ -72,8 +74,9 @@ export function overviewView({ cluster, stats }) {
 /**
  * @param {Cluster} cluster
  * @param {number | undefined} topicCount
+ * @param {boolean} hidden whether that leaves out topics
  */
-function summary(cluster, topicCount) {
+function summary(cluster, topicCount, hidden) {
   const { tone, title, text } = health(cluster);
   const nodes = members(cluster);
   const details = cluster.affected > 0 && [
@@ -91,7 +94,7 @@ function summary(cluster, topicCount) {
     ),
     figures([
       ["Nodes up", `${nodes.filter((n) => n.up).length} of ${nodes.length}`],
-      ["Topics", count(topicCount)],
+      ["Topics", count(topicCount), hidden && "without those that you may not describe"],
       ["Partitions", count(cluster.partition_count), "including internal"],
     ]),
   );

@@ -14,6 +14,7 @@ import { useList } from "../lib/lists.js";
 import { OffsetRates } from "../lib/rates.js";
 import { link, param } from "../lib/router.js";
 import { name, plainName } from "../lib/text.js";
+import { partialMark } from "./groups.js";
 
 /** @typedef {import("../lib/schemas.js").ListedTopic} ListedTopic */
 
@@ -22,6 +23,7 @@ import { name, plainName } from "../lib/text.js";
  * @property {import("../lib/rates.js").OffsetSum | null} end_offsets
  * @property {number | null} max_lag
  * @property {string | null} max_lag_group
+ * @property {boolean} [hidden_groups]
  */
 
 /** @typedef {ListedTopic & { activity: Activity, rate: number | null }} Row */
@@ -104,10 +106,13 @@ function allTopics(list) {
 }
 
 /** @param {Row} topic */
-function largestLag({ topic, activity: { max_lag, max_lag_group: group } }) {
+function largestLag({ topic, activity: { max_lag, max_lag_group: group, hidden_groups } }) {
   if (group === null) return max_lag === null ? unknown : muted("None visible");
   const title = `Group ${plainName(group)}. Show all groups of the topic`;
-  return h("a", { href: link(["topics", topic, "groups"]), title }, count(max_lag));
+  return [
+    h("a", { href: link(["topics", topic, "groups"]), title }, count(max_lag)),
+    hidden_groups && partialMark("groups"),
+  ];
 }
 
 export function createTopicButton() {

@@ -49,12 +49,12 @@ export function transactionsView() {
 }
 
 /**
- * @param {{ transactions: Listed[], total: number }} data
+ * @param {{ transactions: Listed[], total: number, hidden_transactions?: boolean }} data
  * @param {boolean} filtered
  */
-function list({ transactions, total }, filtered) {
+function list({ transactions, total, hidden_transactions }, filtered) {
+  const hidden = "IDs that your user may not describe are not listed.";
   if (total === 0) {
-    const hidden = "IDs that your user may not describe are not listed.";
     if (filtered) return empty("search", "No matching transactional ID", hidden);
     const text = `An ID appears when a producer with a transactional.id starts. ${hidden}`;
     return empty("transactions", "No transactional IDs yet", text);
@@ -82,6 +82,7 @@ function list({ transactions, total }, filtered) {
       (t) => t.transactional_id === param("open") && detail(t.transactional_id),
     ),
     pager(total),
+    hidden_transactions && h("p.table-note", {}, hidden),
   ];
 }
 
