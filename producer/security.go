@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // WithTLS encrypts the connections with a copy of config, in place of the ssl.* properties. Each
@@ -73,16 +74,22 @@ func (p *Producer) explainSecurity(topic string, err error) error {
 		return refusal
 	}
 	if clientsecurity.Denied(err) {
-		return fmt.Errorf("%w; %s", shortError{err}, p.config.Security.GrantAdvice("--produce", "--topic", topic))
+		return fmt.Errorf("%w; %s", shortError{cause: err, topic: topic}, p.config.Security.GrantAdvice("--produce", "--topic", topic))
 	}
 	return err
 }
 
-// shortError is a denial without Kafka's long description.
-type shortError struct{ error }
+// shortError is a denial with the missing right in place of Kafka's long description.
+type shortError struct {
+	cause error
+	topic string
+}
 
-func (shortError) Error() string   { return "not authorized to write to the topic" }
-func (e shortError) Unwrap() error { return e.error }
+func (e shortError) Error() string {
+	return fmt.Sprintf("%s %q", wire.Needs(kmsg.ACLOperationWrite, kmsg.ACLResourceTypeTopic), e.topic)
+}
+
+func (e shortError) Unwrap() error { return e.cause }
 
 // examineInterval is the minimum time between two examinations of a broker's port.
 const examineInterval = time.Second

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // DeniedError names the right that a denied request needs. Kafka's code has only the type of the
@@ -28,11 +28,11 @@ type DeniedError struct {
 func (e *DeniedError) Error() string {
 	switch {
 	case e.Type == kmsg.ACLResourceTypeTopic && e.Name == ConflictsTopic:
-		return adminapi.NeedsSuperUser
+		return wire.NeedsSuperUser
 	case e.Type == kmsg.ACLResourceTypeCluster:
-		return adminapi.Needs(e.Operation, e.Type)
+		return wire.Needs(e.Operation, e.Type)
 	}
-	return fmt.Sprintf("%s %.250q", adminapi.Needs(e.Operation, e.Type), e.Name)
+	return fmt.Sprintf("%s %.250q", wire.Needs(e.Operation, e.Type), e.Name)
 }
 
 func (e *DeniedError) Unwrap() error { return e.cause }

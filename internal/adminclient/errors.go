@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/base/humanize"
-	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // The errors that Simplify returns.
@@ -177,7 +177,7 @@ func (f *Failures) Add(cause error, format string, args ...any) {
 // resources they name.
 func kindOf(cause error) string {
 	if denied, ok := errors.AsType[*DeniedError](cause); ok {
-		return adminapi.Needs(denied.Operation, denied.Type)
+		return wire.Needs(denied.Operation, denied.Type)
 	}
 	return cause.Error()
 }

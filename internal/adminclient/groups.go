@@ -14,7 +14,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
@@ -233,7 +232,7 @@ func (c *Client) describeConsumerType(ctx context.Context, names []string, got R
 // descriptionError returns the error of a group whose description has its members' topics, or nil.
 func descriptionError(code int16) error {
 	if code == kerr.TopicAuthorizationFailed.Code {
-		return WithMessage(kerr.TopicAuthorizationFailed, adminapi.NeedsSubscribedTopics)
+		return WithMessage(kerr.TopicAuthorizationFailed, wire.NeedsSubscribedTopics)
 	}
 	return kerr.ErrorForCode(code)
 }

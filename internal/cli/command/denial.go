@@ -13,8 +13,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
-	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // rights are what a command needs on each type of resource, as flags of `oncemq acl allow`. The
@@ -112,7 +112,7 @@ func withDenialAdvice(cmd *cobra.Command, err error) error {
 		if denials = inferDenial(cmd, path, err); denials == nil {
 			return err
 		}
-		if !strings.Contains(err.Error(), adminapi.NeedsPrefix) {
+		if !strings.Contains(err.Error(), wire.NeedsPrefix) {
 			err = fmt.Errorf("%w\n%w", err, denials[0])
 		}
 	}

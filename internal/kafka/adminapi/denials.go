@@ -1,10 +1,6 @@
 package adminapi
 
-import (
-	"strings"
-
-	"github.com/twmb/franz-go/pkg/kmsg"
-)
+import "github.com/twmb/franz-go/pkg/kmsg"
 
 // DescribeDenials returns the denials and failed logins that one node remembers. The node explains
 // them by its current ACLs, which it does not confirm, so it also responds without a majority.
@@ -80,23 +76,4 @@ type Denial struct {
 	// AlsoDenied has, for a denied DESCRIBE, those of READ and WRITE that a further ACL denies on the
 	// resource.
 	AlsoDenied []kmsg.ACLOperation `json:"also_denied,omitempty"`
-}
-
-// NeedsPrefix begins the message of each denial, whether the broker or a client words it.
-const NeedsPrefix = "not authorized: this needs "
-
-// NeedsSuperUser is the message of a denial that no ACL can end.
-const NeedsSuperUser = NeedsPrefix + "a super user"
-
-// NeedsSubscribedTopics is the message of a denial for a group's topics, whose names stay hidden.
-const NeedsSubscribedTopics = NeedsPrefix + "DESCRIBE on each topic that the group's members read"
-
-// Needs returns the message of a denied operation, such as "not authorized: this needs READ on the
-// topic".
-func Needs(op kmsg.ACLOperation, of kmsg.ACLResourceType) string {
-	noun := strings.ToLower(of.String())
-	if of == kmsg.ACLResourceTypeTransactionalId {
-		noun = "transactional ID"
-	}
-	return NeedsPrefix + op.String() + " on the " + noun
 }

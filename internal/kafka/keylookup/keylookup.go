@@ -26,7 +26,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/panics"
-	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
@@ -59,7 +58,7 @@ var (
 type deniedError struct{}
 
 func (deniedError) Error() string {
-	return adminapi.Needs(kmsg.ACLOperationRead, kmsg.ACLResourceTypeTopic)
+	return wire.Needs(kmsg.ACLOperationRead, kmsg.ACLResourceTypeTopic)
 }
 func (deniedError) Unwrap() error { return kerr.TopicAuthorizationFailed }
 

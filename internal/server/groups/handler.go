@@ -11,7 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
-	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -148,7 +148,7 @@ func authorizeTopics(g *request.Guard, topics iter.Seq[string]) error {
 		case g.Unconfirmed:
 			return coordinator.ErrNotCoordinator
 		default:
-			return denial{kind: errcode.ErrTopicDenied, message: adminapi.NeedsSubscribedTopics}
+			return denial{kind: errcode.ErrTopicDenied, message: wire.NeedsSubscribedTopics}
 		}
 	}
 	return nil

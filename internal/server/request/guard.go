@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
@@ -221,9 +221,9 @@ func (g *Guard) DenialMessage() string { return DenialMessage(g.deniedOp, g.deni
 // has sent or, as with a topic ID, may not learn.
 func DenialMessage(op acl.Operation, of acl.ResourceType) string {
 	if op == SuperUsersOnly {
-		return adminapi.NeedsSuperUser
+		return wire.NeedsSuperUser
 	}
-	return adminapi.Needs(kmsg.ACLOperation(op), kmsg.ACLResourceType(of))
+	return wire.Needs(kmsg.ACLOperation(op), kmsg.ACLResourceType(of))
 }
 
 func (g *Guard) permits(n need) bool {
