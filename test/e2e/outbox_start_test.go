@@ -71,8 +71,13 @@ func TestOutboxRejectsWrongSetup(t *testing.T) {
 	s.expect(exitUsage, "oncemq outbox run --keep 7", "--keep: invalid value", "7d")
 	s.expect(exitUsage, "oncemq outbox resend --since yesterday", "--since: invalid time")
 
+	// The unspecified address is not a loopback address, but leads to the test's own server.
+	for _, command := range []string{"status", "run"} {
+		s.expect(exitFailure, "PGHOST=0.0.0.0 PGSSLMODE= oncemq outbox "+command, "turn on ssl in the database", "sslmode=disable")
+	}
+	s.expect(0, "PGHOST=0.0.0.0 PGSSLMODE=disable oncemq outbox status")
+
 	// Without the guard, the invalid port would still keep the command from a default server.
-	s.expect(exitFailure, "PGSSLMODE=verify-full oncemq outbox run", "the database has no TLS", "sslmode=disable")
 	s.expect(exitUsage, "unset PGHOST PGDATABASE; PGPORT=0 oncemq outbox status", "--db is required")
 }
 

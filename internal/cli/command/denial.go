@@ -140,9 +140,10 @@ func inferDenial(cmd *cobra.Command, path string, err error) []*adminclient.Deni
 
 	flags := strings.NewReplacer("--operation ", "", "--produce", "write", "--consume", "read").Replace(needs.on(denied.Type))
 	main, _, _ := strings.Cut(flags, ",")
-	if denied.Operation, _ = kmsg.ParseACLOperation(main); main == "" {
+	if main == "" {
 		return nil
 	}
+	denied.Operation, _ = kmsg.ParseACLOperation(main) // rightsOf has only valid ones
 	denied.Name = onlyResource(cmd, path, strings.TrimPrefix(adminclient.ResourceFlag(denied.Type), "--"))
 	return []*adminclient.DeniedError{&denied}
 }

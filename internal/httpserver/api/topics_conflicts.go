@@ -55,7 +55,8 @@ func listConflicts(c *call) (any, error) {
 		return nil, err
 	}
 
-	if r := c.readingOfConflicts(page.Conflicts...); len(key) > 0 {
+	r := c.readingOfConflicts(page.Conflicts...)
+	if len(key) > 0 {
 		r.detail += " by idempotency key"
 		c.auditSearch(r)
 	} else {
