@@ -2,8 +2,9 @@
 // protocol. chromedriver must be on PATH, and finds Chromium or Chrome by itself;
 // test/install-tools installs them.
 //
-// The browser resolves no host names, so it reaches only servers on 127.0.0.1. Every method fails
-// the test on an error, and must be called from the test's goroutine.
+// The browser resolves no host name but localhost, so it reaches only servers on 127.0.0.1, and it
+// accepts any certificate from them. Every method fails the test on an error, and must be called
+// from the test's goroutine.
 package browser
 
 import (
@@ -46,9 +47,10 @@ func Start(t testing.TB) *Browser {
 
 	driver := startDriver(t, dir)
 	capabilities := object{
-		"goog:chromeOptions": object{"args": chromiumFlags(filepath.Join(dir, "profile"))},
-		"goog:loggingPrefs":  object{"browser": "WARNING", "performance": "INFO"},
-		"timeouts":           object{"script": timeout.Milliseconds()},
+		"goog:chromeOptions":  object{"args": chromiumFlags(filepath.Join(dir, "profile"))},
+		"goog:loggingPrefs":   object{"browser": "WARNING", "performance": "INFO"},
+		"acceptInsecureCerts": true,
+		"timeouts":            object{"script": timeout.Milliseconds()},
 	}
 	var session struct{ SessionID string }
 	request := object{"capabilities": object{"alwaysMatch": capabilities}}
@@ -68,7 +70,7 @@ func chromiumFlags(profile string) []string {
 	flags := []string{
 		"--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-sync",
 		"--disable-background-networking", "--disable-component-update", "--disable-dev-shm-usage",
-		"--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+		"--no-proxy-server", "--host-resolver-rules=MAP localhost 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 		"--hide-scrollbars", "--user-data-dir=" + profile,
 	}
 	if os.Geteuid() == 0 {

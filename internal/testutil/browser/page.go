@@ -3,6 +3,8 @@ package browser
 import (
 	"encoding/json"
 	"fmt"
+	"regexp"
+	"time"
 )
 
 // Key is a character, or WebDriver's code for a special key.
@@ -34,6 +36,32 @@ func (b *Browser) Reload() {
 	b.command("/refresh", object{}, nil)
 }
 
+// Back presses the Back button.
+func (b *Browser) Back() {
+	b.t.Helper()
+	b.command("/back", object{}, nil)
+}
+
+// Cookie is a cookie that the browser has stored.
+type Cookie struct {
+	Name, Value, SameSite string
+	HTTPOnly, Secure      bool
+}
+
+// Cookies returns the cookies for a URL, including those that scripts cannot read.
+func (b *Browser) Cookies(url string) []Cookie {
+	b.t.Helper()
+	var found struct{ Cookies []Cookie }
+	b.devTools("Network.getCookies", object{"urls": []string{url}}, &found)
+	return found.Cookies
+}
+
+// ClearCookies removes the cookies of all sites.
+func (b *Browser) ClearCookies() {
+	b.t.Helper()
+	b.devTools("Network.clearBrowserCookies", object{}, nil)
+}
+
 // Press presses and releases the keys one after another.
 func (b *Browser) Press(keys ...Key) {
 	b.t.Helper()
@@ -53,17 +81,21 @@ func (b *Browser) Eval(expression string, result any) {
 	b.command("/execute/sync", object{"script": "return (" + expression + ")", "args": []any{}}, result)
 }
 
-// Await waits until a JavaScript expression is truthy. A failure includes the page's text.
+// Await waits until a JavaScript expression is truthy, also in a document that replaces the current
+// one. A failure includes the page's text.
 func (b *Browser) Await(condition string) {
 	b.t.Helper()
 	b.await(condition, nil)
 }
 
+// navigated matches the driver's errors for a script whose document has been replaced.
+var navigated = regexp.MustCompile(`document unloaded|aborted by navigation|script timeout|no such execution context`)
+
 // await is Await, and decodes the truthy value into result, unless result is nil.
 func (b *Browser) await(expression string, result any) {
 	b.t.Helper()
 	const poll = `new Promise((resolve) => {
-		const deadline = Date.now() + %d;
+		const deadline = %d;
 		const check = () => {
 			const value = (%s);
 			if (value) resolve({value});
@@ -77,7 +109,18 @@ func (b *Browser) await(expression string, result any) {
 		Value any
 		Page  *string
 	}{Value: result}
-	if b.Eval(fmt.Sprintf(poll, limit.Milliseconds(), expression), &outcome); outcome.Page != nil {
+	deadline := time.Now().Add(limit)
+	script := object{"script": "return " + fmt.Sprintf(poll, deadline.UnixMilli(), expression), "args": []any{}}
+
+	// A navigation ends the script, so the wait goes on in the next document.
+	err := call("POST", b.session+"/execute/sync", script, &outcome)
+	for err != nil && navigated.MatchString(err.Error()) && time.Now().Before(deadline) {
+		err = call("POST", b.session+"/execute/sync", script, &outcome)
+	}
+	if err != nil {
+		b.t.Fatalf("wait for %s: %v", expression, err)
+	}
+	if outcome.Page != nil {
 		b.t.Fatalf("still false after %v: %s\npage:\n%s", limit, expression, *outcome.Page)
 	}
 }
