@@ -140,11 +140,7 @@ func (s snippetCase) start(t *testing.T) (page string, admin func(args ...string
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
 	}))
 	t.Cleanup(proxy.Close)
-	address := proxy.Listener.Addr().String()
-	if s.user != "" && !s.anonymous {
-		address = url.UserPassword(s.user, s.password).String() + "@" + address
-	}
-	return "http://" + address + "/it's/kafka/", admin
+	return proxy.URL + "/it's/kafka/", admin
 }
 
 // TestConsoleSnippets runs what the first page offers, with the client libraries that its commands
@@ -175,6 +171,12 @@ func TestConsoleSnippets(t *testing.T) {
 	for i, s := range cases {
 		page, admin := s.start(t)
 		c.Open(page)
+		if s.user != "" && !s.anonymous {
+			// The driver cannot type characters beyond the Basic Multilingual Plane.
+			c.Fill(".login [name=password]", s.password)
+			c.Eval(`document.querySelector(".login [name=user]").value = `+browser.Literal(s.user), nil)
+			c.Press(browser.Enter)
+		}
 		for _, client := range []string{"Java", "Python", "Go", "curl"} {
 			// In the first case each snippet creates its topic, and then runs again. In the others,
 			// they share a topic, in which all but the first find their record.

@@ -163,7 +163,7 @@ func (c *console) inspectPart(name, selector string) {
 func (c *console) mustFitPhone() {
 	c.t.Helper()
 	c.Await(fmt.Sprintf(`innerWidth === %d && [document.documentElement, document.querySelector("dialog")]
-		.every((e) => e.scrollWidth <= e.clientWidth)`, phoneWidth))
+		.every((e) => !e || e.scrollWidth <= e.clientWidth)`, phoneWidth))
 }
 
 func (c *console) screenshot(name string) {

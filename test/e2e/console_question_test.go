@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/browser"
 )
 
 // consolePassword is that of every user of a question's cluster.
@@ -38,11 +39,7 @@ type question struct {
 // c.oncemq act as the super user admin.
 func ask(t *testing.T, q question) {
 	t.Helper()
-	dir := t.TempDir()
-	file := filepath.Join(dir, "password")
-	noError(t, os.WriteFile(file, []byte(consolePassword), 0o600))
-	noError(t, os.WriteFile(filepath.Join(dir, "admin.properties"), []byte("security.protocol=SASL_PLAINTEXT\n"+
-		"sasl.mechanism=SCRAM-SHA-512\nsasl.username=admin\nsasl.password="+consolePassword), 0o600))
+	dir, file := writeAdminFiles(t)
 	c := newConsole(t, brokerproc.ClusterConfig{
 		Set: append([]string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=3"}, q.set...),
 		Args: append([]string{
@@ -66,6 +63,17 @@ func ask(t *testing.T, q question) {
 		q.others(c)
 	}
 	c.mustHaveNoErrors()
+}
+
+// writeAdminFiles returns a directory for console.dir, and its file with consolePassword.
+func writeAdminFiles(t *testing.T) (dir, passwordFile string) {
+	t.Helper()
+	dir = t.TempDir()
+	passwordFile = filepath.Join(dir, "password")
+	noError(t, os.WriteFile(passwordFile, []byte(consolePassword), 0o600))
+	noError(t, os.WriteFile(filepath.Join(dir, "admin.properties"), []byte("security.protocol=SASL_PLAINTEXT\n"+
+		"sasl.mechanism=SCRAM-SHA-512\nsasl.username=admin\nsasl.password="+consolePassword), 0o600))
+	return dir, passwordFile
 }
 
 // awaitMetadata waits until all nodes know the users, ACLs and topics that exist by now. A node
@@ -105,22 +113,36 @@ func (c *console) addUser(name string, grants ...string) {
 	}
 }
 
-// logIn loads the page at a route as a user. The browser sends the credentials of the page's URL
-// with each request, as it does those of its login dialog, which a test cannot fill.
+// logIn loads the page at a route without a session, and logs in as a user.
 func (c *console) logIn(user, route string) {
 	c.t.Helper()
-	c.Open("about:blank")
-	c.Open("http://" + user + ":" + consolePassword + "@" + c.cluster.Config(0).HTTP + "/#/" + route)
+	c.openLogin(route)
+	c.enterPassword(user, consolePassword)
 	c.shows(".session b", "User:"+user)
 }
 
+// openLogin loads the page at a route, in a browser that has no session anywhere.
+func (c *console) openLogin(route string) {
+	c.t.Helper()
+	c.Open("about:blank")
+	c.ClearCookies()
+	c.Open(c.url + "#/" + route)
+}
+
+// enterPassword fills and submits the login view's form.
+func (c *console) enterPassword(user, password string) {
+	c.t.Helper()
+	c.Fill(".login [name=user]", user)
+	c.Fill(".login [name=password]", password+string(browser.Enter))
+}
+
 // refresh saves the wait for the next poll, by showing the page a later time while it schedules its
-// requests. On a page with a login, importing its modules does not reach the running instances.
+// requests.
 func (c *console) refresh() {
 	c.t.Helper()
-	c.Eval(`((later) => {
+	c.Await(`((later) => {
 		performance.now = () => later;
 		document.dispatchEvent(new Event("visibilitychange"));
-		delete performance.now;
-	})(performance.now() + 10000)`, nil)
+		return delete performance.now;
+	})(performance.now() + 10000)`)
 }

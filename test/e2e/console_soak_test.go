@@ -7,8 +7,6 @@ import (
 	"flag"
 	"fmt"
 	"math"
-	"os"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -16,8 +14,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/internal/testutil/browser"
 	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -30,25 +26,6 @@ func TestConsolePagesTenThousandPartitions(t *testing.T) {
 	c.Click("aside a", "Overview")
 	c.shows("#health dd", "3 of 3", "1", "10,000 including internal")
 	c.mustBeClean()
-}
-
-// The browser sends the credentials of the page's URL with each request, as it does those of its
-// login dialog, which a test cannot fill.
-func TestConsoleWithLoginOnSingleNode(t *testing.T) {
-	const password = "correct-horse-battery"
-	file := filepath.Join(t.TempDir(), "admin.pw")
-	noError(t, os.WriteFile(file, []byte(password), 0o600))
-	b := ownBroker(t, brokerproc.Config{Data: t.TempDir(), Args: []string{
-		"--http-auth", "--sasl", "SCRAM-SHA-512", "--bootstrap-user", "admin", "--bootstrap-password-file", file,
-	}})
-	c := &console{Browser: browser.Start(t), t: t}
-	c.Resize(desktopWidth, desktopHeight)
-	c.Open("http://admin:" + password + "@" + b.Config().HTTP + "/")
-	c.shows(".session b, .verdict", "User:admin", "Healthy The node is up.")
-	c.Click("button", "Create topic")
-	c.Fill("[name=topic]", "payments")
-	c.submit("Create")
-	c.shows("#records .empty h3", "No records")
 }
 
 // TestConsoleUnderLoad fills the overview's charts with a minute of traffic that has duplicates of

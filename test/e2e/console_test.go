@@ -77,6 +77,7 @@ func (c *console) checkEmptyCluster() {
 	c.shows(column("#nodes", 3), c.cluster.Addrs()...)
 	c.shows("#topics .command code", "oncemq topic create payments --partitions 6")
 	c.shows("aside nav a", "Overview", "Topics", "Groups", "Replicas", "Access", "Settings", "Checklist")
+	c.shows("#login")
 	c.inspect("overview-empty")
 	c.Click("aside a", "Groups")
 	c.shows(".empty h3", "No groups to show")

@@ -8,6 +8,7 @@ import { pageRange, pageSize } from "./components/table.js";
 import { toastRegion } from "./components/toast.js";
 import { useShared } from "./lib/cluster.js";
 import { update } from "./lib/dom.js";
+import { startLogin, state, useLogin } from "./lib/login.js";
 import { onRedraw, redraw } from "./lib/redraw.js";
 import { dropUnused } from "./lib/resources.js";
 import { route } from "./lib/router.js";
@@ -17,6 +18,7 @@ import { checklistView } from "./views/checklist.js";
 import { frame } from "./views/frame.js";
 import { groupView } from "./views/group.js";
 import { groupsView } from "./views/groups.js";
+import { loginView } from "./views/login.js";
 import { nodeSettingsView } from "./views/node_settings.js";
 import { overviewView } from "./views/overview.js";
 import { replicasView } from "./views/replicas.js";
@@ -48,7 +50,33 @@ function viewOf([section, name, tab], shared) {
 /** @type {string | null} The view that was drawn last, without its tab and parameters. */
 let shown = null;
 
+const app = /** @type {HTMLElement} */ (document.getElementById("app"));
+
 function draw() {
+  if (state.leaving) return drawAlone(null, "OnceMQ");
+  const { login, error, admitted } = useLogin();
+  if (login && admitted) drawConsole(login);
+  else drawAlone(loginView(login, error), login ? "Log in · OnceMQ" : "OnceMQ");
+}
+
+/**
+ * Draws a view without the frame, which stops the console's requests.
+ *
+ * @param {import("./lib/dom.js").Child} view
+ * @param {string} title
+ */
+function drawAlone(view, title) {
+  update(app, [view]);
+  dropUnused();
+  document.title = title;
+  if (view) shown = "login";
+
+  const first = /** @type {HTMLElement | null} */ (app.querySelector("button, input"));
+  if (document.activeElement === document.body) first?.focus();
+}
+
+/** @param {import("./lib/login.js").Login} login */
+function drawConsole(login) {
   const { segments } = route();
   const [section] = segments;
   const current = JSON.stringify(segments.slice(0, 2));
@@ -59,8 +87,7 @@ function draw() {
   const range = section === "replicas" ? pageRange() : { offset: 0, limit: pageSize };
   const shared = useShared(section === "" || section === "replicas", range);
   const view = viewOf(segments, shared);
-  const app = /** @type {HTMLElement} */ (document.getElementById("app"));
-  update(app, [...frame(section, current, view, shared), dialog(), toastRegion()]);
+  update(app, [...frame(section, current, view, shared, login), dialog(), toastRegion()]);
   dropUnused();
   syncDialog();
 
@@ -73,6 +100,7 @@ function draw() {
   }
 }
 
+startLogin();
 onRedraw(draw);
 addEventListener("hashchange", redraw);
 redraw();

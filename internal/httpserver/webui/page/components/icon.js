@@ -20,6 +20,8 @@ const paths = {
   warning: "M12 4l9.5 16h-19zM12 10v4M12 17v.01",
   bad: `${circle}M9 9l6 6M15 9l-6 6`,
   lock: "M5 11h14v9H5zM8 11V8a4 4 0 0 1 8 0v3",
+  login: "M14 4h6v16h-6M3 12h11m-4-4l4 4-4 4",
+  logout: "M10 4H4v16h6M10 12h11m-4-4l4 4-4 4",
   key: "M3 15a4.5 4.5 0 1 0 9 0a4.5 4.5 0 1 0-9 0M11 12l9-8M16.5 7.5l3 3",
   search: "M4 10.5a6.5 6.5 0 1 0 13 0a6.5 6.5 0 1 0-13 0M15.5 15.5L20 20",
   plus: "M12 5v14M5 12h14",

@@ -11,6 +11,12 @@ const writeTimeoutMs = 35_000;
 
 /** Counts the responses, to tell one slow request from an unreachable node. */
 let responses = 0;
+let unauthenticated = () => {};
+
+/** @param {() => void} handle called when the node rejects a request for lack of a valid login */
+export function onUnauthenticated(handle) {
+  unauthenticated = handle;
+}
 
 export class APIError extends Error {
   /**
@@ -37,14 +43,19 @@ export class APIError extends Error {
   }
 }
 
+/** Returns the page's URL without its query and route, and without credentials, which fetch rejects. */
+export function pageURL() {
+  return location.origin + location.pathname;
+}
+
 /**
- * Returns the URL of a route. It leaves out credentials in the page's URL, which fetch rejects.
+ * Returns the URL of a route.
  *
  * @param {(string | number)[]} segments below /v1
  * @param {import("./router.js").Params} [params]
  */
 export function apiURL(segments, params) {
-  return new URL(`v1/${encodePath(segments, params)}`, location.origin + location.pathname).href;
+  return new URL(`v1/${encodePath(segments, params)}`, pageURL()).href;
 }
 
 /**
@@ -129,6 +140,7 @@ async function request(url, options, { raw } = {}) {
     throw new APIError(status, "", `The response (status ${response.status}) is not from the API.`);
   }
   if (response.ok) return body;
+  if (body?.error?.code === "UNAUTHENTICATED") unauthenticated();
   throw new APIError(
     response.status,
     body?.error?.code ?? "",

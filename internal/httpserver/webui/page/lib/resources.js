@@ -61,6 +61,19 @@ export class Resource {
     this.schedule();
   }
 
+  /**
+   * Takes a result that was loaded elsewhere, in place of that of a request in flight.
+   *
+   * @param {T} data
+   */
+  set(data) {
+    this.stop();
+    this.data = data;
+    this.error = null;
+    this.loadedAt = Date.now();
+    this.#endedAt = performance.now();
+  }
+
   stop() {
     clearTimeout(this.#timer);
     this.#request?.abort();
@@ -77,7 +90,7 @@ export class Resource {
   #pauseMs() {
     if (!this.error) return this.#everyMs;
     if (this.error.retriable || this.error.status === 404) return retryMs;
-    // After a 401, each request would open the browser's login dialog.
+    // After a proxy's 401, each request could open the browser's login dialog.
     return this.error.status === 403 ? deniedRetryMs : Infinity;
   }
 

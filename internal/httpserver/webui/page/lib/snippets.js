@@ -10,6 +10,7 @@
 
 import { apiURL } from "./api.js";
 import { recommendedKeys } from "./key_configs.js";
+import { signedOn } from "./login.js";
 import { shellWord } from "./text.js";
 
 /**
@@ -34,7 +35,7 @@ import { shellWord } from "./text.js";
  * @property {string} servers
  * @property {string} protocol
  * @property {string | undefined} mechanism
- * @property {string | null} user null if the page has no login
+ * @property {string | null} user null if the page's user has no password
  * @property {boolean} tls
  * @property {boolean} certificate
  */
@@ -63,7 +64,7 @@ function keyConfigs(format, separator) {
 
 /** @param {string} principal */
 function userOf(principal) {
-  return principal === "User:ANONYMOUS" ? null : principal.replace(/^User:/, "");
+  return principal === "User:ANONYMOUS" || signedOn() ? null : principal.replace(/^User:/, "");
 }
 
 /**
@@ -114,6 +115,7 @@ export function curlSnippet(topic, principal) {
     [
       `curl ${options} ${shellWord(apiURL(segments))}`,
       user !== null && `-u ${shellWord(`${user}:`)}"$KAFKA_PASSWORD"`,
+      signedOn() && '-H "Authorization: Bearer $ACCESS_TOKEN"',
       header && `-H ${shellWord(header)}`,
       "-H 'Content-Type: application/json'",
       `-d ${shellWord(JSON.stringify(body))}`,
@@ -122,6 +124,7 @@ export function curlSnippet(topic, principal) {
       .join(" \\\n  ");
   /** @type {Snippet["variables"]} */
   const variables = user === null ? [] : [passwordVariable];
+  if (signedOn()) variables.push(["ACCESS_TOKEN", "an access token from your identity provider"]);
   if (location.protocol === "https:") variables.push(["CURL_CA_BUNDLE", caMeaning]);
   const commands = [
     post("-sS", ["topics"], { topic, configs: recommendedKeys() }),

@@ -65,3 +65,12 @@ export function content(text) {
 export function shellWord(word) {
   return /^[\w.:/@=-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`;
 }
+
+/**
+ * Makes a sentence of a message. It leaves a first word such as a flag or a URL as it is.
+ *
+ * @param {string} message
+ */
+export function sentence(message) {
+  return message.replace(/^[a-z](?=[a-z']*,? )/, (c) => c.toUpperCase()).replace(/\.?$/, ".");
+}

@@ -8,13 +8,15 @@ import { apiURL } from "../lib/api.js";
 import { health, problemPersists, useSession } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
+import { logOut, showLogin, state } from "../lib/login.js";
 import { inUse } from "../lib/resources.js";
 import { link } from "../lib/router.js";
-import { name } from "../lib/text.js";
+import { content, name, sentence } from "../lib/text.js";
 import { isDark, toggleTheme } from "../lib/theme.js";
 
 /** @typedef {import("../lib/cluster.js").Shared} Shared */
 /** @typedef {import("../lib/cluster.js").Session} Session */
+/** @typedef {import("../lib/login.js").Login} Login */
 
 /** @type {[section: string, title: string, icon: import("../components/icon.js").IconName][]} */
 const sections = [
@@ -33,8 +35,9 @@ const sections = [
  * @param {string} key identifies the view, so that no other inherits its fields
  * @param {import("../components/layout.js").View} view
  * @param {Shared} shared
+ * @param {Login} login
  */
-export function frame(section, key, view, shared) {
+export function frame(section, key, view, shared, login) {
   const session = useSession();
   const skip = () => document.querySelector("h1")?.focus();
   const heading = h(
@@ -45,7 +48,7 @@ export function frame(section, key, view, shared) {
   );
   return [
     button(null, "Skip to content", skip, { class: "skip" }),
-    sidebar(section, session, shared),
+    sidebar(section, session, shared, login),
     h(
       "main",
       {},
@@ -64,8 +67,9 @@ export function frame(section, key, view, shared) {
  * @param {string} current
  * @param {Session | null} session
  * @param {Shared} shared
+ * @param {Login} login
  */
-function sidebar(current, session, { cluster }) {
+function sidebar(current, session, { cluster }, login) {
   const affected = (problemPersists() ? cluster.data?.affected : cluster.data?.moving) ?? 0;
   const shown = sections.filter(([section]) => section !== "transactions" || session?.transactions);
   const links = shown.map(([section, title, iconName]) =>
@@ -105,14 +109,38 @@ function sidebar(current, session, { cluster }) {
         icon(isDark() ? "sun" : "moon"),
         h("span", {}, theme),
       ),
+      loginButton(login),
     ),
-    session &&
-      h(
-        "p.session",
-        {},
-        h("b", {}, name(session.principal)),
-        h("span", {}, `Node ${session.node} · ${session.version}`),
-      ),
+    h(
+      "div.session",
+      {},
+      h("b", {}, name(login.principal)),
+      groupList(login.groups ?? []),
+      session && h("span.node", {}, `Node ${session.node} · ${session.version}`),
+    ),
+  );
+}
+
+/** @param {Login} login */
+function loginButton({ logged_in, password, single_sign_on }) {
+  if (!logged_in && !password && !single_sign_on) return null;
+  const title = logged_in ? "Log out" : "Log in";
+  return h(
+    "button",
+    { id: "login", title, onclick: logged_in ? logOut : showLogin },
+    icon(logged_in ? "logout" : "login"),
+    h("span", {}, title),
+  );
+}
+
+/** @param {string[]} groups */
+function groupList(groups) {
+  if (groups.length === 0) return null;
+  // A long list scrolls, also by keyboard.
+  return h(
+    "ul",
+    { "aria-label": "Your groups", tabindex: 0 },
+    groups.map((group) => h("li", {}, name(group))),
   );
 }
 
@@ -122,7 +150,16 @@ function sidebar(current, session, { cluster }) {
  * @param {Shared} shared
  */
 function banner(section, session, { cluster }) {
+  if (state.error)
+    return notice(
+      "bad",
+      h("b", {}, "You are still logged in."),
+      " ",
+      content(sentence(state.error)),
+    );
+
   const statuses = inUse().map((resource) => resource.error?.status);
+  // The node's own 401 leads to the login view, so this one is from a proxy.
   if (statuses.includes(401))
     return notice("bad", h("b", {}, "You are not logged in."), " Reload the page to log in.");
   if (statuses.includes(0)) {

@@ -11,7 +11,7 @@ import { apiURL } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { use } from "../lib/resources.js";
 import { param } from "../lib/router.js";
-import { name } from "../lib/text.js";
+import { name, sentence } from "../lib/text.js";
 
 /** @typedef {import("../lib/schemas.js").Config} Config */
 
@@ -107,10 +107,9 @@ function actions(topic, config, described) {
  */
 export function description(text) {
   if (!text) return null;
-  const sentence = text
-    .replace(/^[a-z](?=[a-z']*,? )/, (c) => c.toUpperCase())
-    .replace(/\.?$/, ".");
-  const parts = sentence.split("`").map((part, i) => (i % 2 ? h("code", {}, part) : part));
+  const parts = sentence(text)
+    .split("`")
+    .map((part, i) => (i % 2 ? h("code", {}, part) : part));
   return h("small.optional", {}, parts);
 }
 
