@@ -10,7 +10,7 @@ import (
 // Kubernetes must accept the Services, their change of type and their removal.
 func TestChartExposesEachPod(t *testing.T) {
 	startControlPlane(t)
-	const common = "antiAffinity=preferred,minReadySeconds=0,external.allowUnauthenticated=true,external.allowPlaintext=true,"
+	const common = "antiAffinity=preferred,minReadySeconds=0,allowAnonymous=true,external.allowUnauthenticated=true,external.allowPlaintext=true,"
 	const ports = "jsonpath={.spec.type} {.spec.ports[0].port} {.spec.ports[0].targetPort}"
 	for _, step := range []struct{ values, notes, service string }{
 		{"external.type=NodePort", "port 30096 of the Kubernetes node of oncemq-2", "NodePort 9094 30096"},

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/ostest"
 )
 
@@ -20,6 +21,11 @@ const chart = "packaging/helm/oncemq"
 func startControlPlane(t *testing.T) string {
 	// Reading the chart's directories makes a change invalidate the test cache.
 	_ = fs.WalkDir(os.DirFS(repository), chart, func(string, fs.DirEntry, error) error { return nil })
+
+	// The Jobs run the binary, and Go needs the real HOME for its caches.
+	if _, err := brokerproc.Build(t.Context(), workDir); err != nil {
+		t.Fatal(err)
+	}
 
 	dir := t.TempDir()
 	t.Setenv("HOME", dir)
@@ -37,6 +43,7 @@ func startControlPlane(t *testing.T) string {
 		}
 	})
 	await(t, "start of Kubernetes", func() error { _, err := os.Stat(dir + "/ready"); return err })
+	runJobs(t, dir)
 	return dir
 }
 
@@ -68,7 +75,7 @@ func TestChartGrowsAndShrinksOnOneKubernetesNode(t *testing.T) {
 		_, err := try("", "helm", "upgrade", "--install", "oncemq", chart, "--set", "founders=1,minReadySeconds=0,"+values)
 		return err
 	}
-	const grown = "clusterId=q1Sh-9_ISia_zwGINzRvyQ,antiAffinity=preferred,"
+	const grown = "antiAffinity=preferred,"
 	for _, values := range []string{"replicas=1", grown + "replicas=3", grown + "replicas=4"} {
 		if err := upgrade(values); err != nil {
 			t.Fatal(err)

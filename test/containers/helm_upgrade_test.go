@@ -43,7 +43,9 @@ type release struct {
 }
 
 func installRelease(t *testing.T, tag string) *release {
-	run(t, "", "helm", "install", "oncemq", *installChart, "--set", "antiAffinity=preferred,minReadySeconds=0,image.tag="+tag)
+	// The chart of an earlier release has logins only with these values.
+	const secured = "clusterSecret.secretName=a,admin.secretName=b,sasl.mechanisms={SCRAM-SHA-512},"
+	run(t, "", "helm", "install", "oncemq", *installChart, "--set", secured+"antiAffinity=preferred,minReadySeconds=0,image.tag="+tag)
 
 	r := &release{t: t}
 	t.Cleanup(func() {

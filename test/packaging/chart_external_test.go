@@ -33,7 +33,7 @@ type serviceSpec struct {
 
 // openExternal returns values for external access without SASL and TLS, with further keys.
 func openExternal(keys string) string {
-	return "external: {enabled: true, allowUnauthenticated: true, allowPlaintext: true, " + keys + "}"
+	return "allowAnonymous: true\nexternal: {enabled: true, allowUnauthenticated: true, allowPlaintext: true, " + keys + "}"
 }
 
 // externalService returns the Service of a pod, and the local address to which it forwards.
@@ -154,7 +154,7 @@ func TestChartRejectsUnsafeExternalAccess(t *testing.T) {
 	t.Parallel()
 	const oauth = "sasl: {mechanisms: [SCRAM-SHA-512, OAUTHBEARER]}\nclusterSecret: {secretName: a}\nadmin: {secretName: b}\n"
 	for _, c := range []struct{ values, want string }{
-		{"external: {enabled: true, domain: a, tlsSecretName: b}", "needs sasl.mechanisms"},
+		{"allowAnonymous: true\nexternal: {enabled: true, domain: a, tlsSecretName: b}", "needs sasl.mechanisms"},
 		{"external: {enabled: true, domain: a, allowUnauthenticated: true}", "needs tls.secretName"},
 		{oauth + openExternal("domain: a"), "external.oauth-jwks"},
 		{"extraArgs: [--config=/a.toml]\n" + openExternal("domain: a"), "configuration file"},

@@ -28,8 +28,9 @@ type podContainer struct {
 	Env  []struct {
 		Name, Value string
 		ValueFrom   struct {
-			FieldRef     map[string]string          `yaml:"fieldRef"`
-			SecretKeyRef struct{ Name, Key string } `yaml:"secretKeyRef"`
+			FieldRef        map[string]string          `yaml:"fieldRef"`
+			SecretKeyRef    struct{ Name, Key string } `yaml:"secretKeyRef"`
+			ConfigMapKeyRef struct{ Name, Key string } `yaml:"configMapKeyRef"`
 		} `yaml:"valueFrom"`
 	}
 	Ports []struct {
@@ -59,8 +60,10 @@ type podTemplate struct {
 // statefulSet does for the rendered chart what Kubernetes would.
 type statefulSet struct {
 	*localNetwork
-	client  *http.Client
-	secrets map[string]string // directories, by name
+	client   *http.Client
+	secrets  map[string]string // directories, by name
+	api      *kubernetesAPI
+	recorded map[string]map[string]string // what a Job has written to ConfigMaps, by name
 
 	objects  map[string]chartObject
 	rendered chartObject // the StatefulSet
@@ -70,7 +73,14 @@ type statefulSet struct {
 }
 
 func newStatefulSet(network *localNetwork) *statefulSet {
-	return &statefulSet{localNetwork: network, client: http.DefaultClient, claims: map[string]string{}}
+	return &statefulSet{
+		localNetwork: network,
+		client:       http.DefaultClient,
+		secrets:      map[string]string{},
+		api:          &kubernetesAPI{objects: map[string]string{}},
+		recorded:     map[string]map[string]string{},
+		claims:       map[string]string{},
+	}
 }
 
 // apply renders the chart, and returns the pod template as text. It starts no pod.
@@ -105,6 +115,19 @@ func (s *statefulSet) claim(name string) string {
 	return s.claims[name]
 }
 
+// volumes returns the directories of a pod's Secrets and ConfigMaps, by the names of their volumes.
+func (s *statefulSet) volumes(pod *localContainer, template podTemplate) map[string]string {
+	volumes := map[string]string{}
+	for _, v := range template.Spec.Volumes {
+		volumes[v.Name] = s.secrets[v.Secret["secretName"]]
+		for file, content := range s.objects["ConfigMap/"+v.ConfigMap["name"]].Data {
+			volumes[v.Name] = cmp.Or(volumes[v.Name], s.t.TempDir())
+			testcert.WriteFile(volumes[v.Name], file, []byte(strings.Join(pod.localize(strings.Split(content, "\n")), "\n")))
+		}
+	}
+	return volumes
+}
+
 // startPod starts a pod from the current template, in place of a stopped one or as the next.
 func (s *statefulSet) startPod(ordinal int) *localContainer {
 	name, spec := fmt.Sprint("pay-oncemq-", ordinal), s.template.Spec.Containers[0]
@@ -118,19 +141,15 @@ func (s *statefulSet) startPod(ordinal int) *localContainer {
 		case "status.hostIP":
 			value = "127.0.0.1"
 		}
+		if ref := v.ValueFrom.ConfigMapKeyRef; ref.Name != "" {
+			value = s.recorded[ref.Name][ref.Key]
+		}
 		references, pod.env = append(references, "$("+v.Name+")", value), append(pod.env, v.Name+"="+value)
 	}
 	for _, arg := range spec.Args {
 		pod.args = append(pod.args, strings.NewReplacer(references...).Replace(arg))
 	}
-	volumes := map[string]string{}
-	for _, v := range s.template.Spec.Volumes {
-		volumes[v.Name] = s.secrets[v.Secret["secretName"]]
-		for file, content := range s.objects["ConfigMap/"+v.ConfigMap["name"]].Data {
-			volumes[v.Name] = cmp.Or(volumes[v.Name], s.t.TempDir())
-			testcert.WriteFile(volumes[v.Name], file, []byte(strings.Join(pod.localize(strings.Split(content, "\n")), "\n")))
-		}
-	}
+	volumes := s.volumes(pod, s.template)
 	for _, c := range s.rendered.Spec.VolumeClaimTemplates {
 		volumes[c.Metadata.Name] = s.claim(c.Metadata.Name + "-" + name)
 	}
@@ -214,13 +233,13 @@ func (s *statefulSet) checkMembers(clusterID string) {
 
 func testChartLifecycle(t *testing.T, network *localNetwork) {
 	s := newStatefulSet(network)
-	template := s.apply("")
+	template := s.install(plaintextMirror + "\n" + plaintextOutbox + "\nmonitoring: {podMonitor: {enabled: true}}")
 	s.awaitUnready(s.startPod(0), "waiting for the founders") // the other pods are late
 	s.scaleUp()
 	id := s.pods[0].status().ClusterID
 	s.pods[0].produce("3")
-	s.pods[1].checkAPI(false, true) // kubectl port-forward
-	s.pods[1].checkAPI(true, false)
+	s.recordClusterID()
+	s.checkClosed()
 
 	if s.apply("replicas: 4") != template {
 		t.Error("the pod template depends on replicas, so scaling restarts all pods")
@@ -243,11 +262,34 @@ func testChartLifecycle(t *testing.T, network *localNetwork) {
 	s.pods[2].consume()
 }
 
+// checkClosed checks that a default installation admits only those with its generated Secrets, which
+// include its own PodMonitors and copier.
+func (s *statefulSet) checkClosed() {
+	t, web := s.t, "http://"+s.address(s.pods[0].host, 9644)
+	if _, err := s.container(s.pods[0].host).tryExec(nil, "topic", "list", "-b", ":9092"); !strings.Contains(fmt.Sprint(err), "SASL") {
+		t.Errorf("list topics without a login: error = %v, want one that names SASL", err)
+	}
+	for _, path := range []string{"/metrics", "/v1/session"} {
+		req := newGet(t, web+path)
+		if _, err := fetch(s.client, req); !strings.Contains(fmt.Sprint(err), "401") {
+			t.Errorf("%s without a login: error = %v, want status 401", path, err)
+		}
+		req.SetBasicAuth("admin", s.readSecret("pay-oncemq-admin", "password")) // kubectl port-forward
+		if _, err := fetch(s.client, req); err != nil {
+			t.Error(err)
+		}
+	}
+	awaitMetric(t, scrapeTarget{web + "/metrics", s.monitorToken("pay-oncemq")}, "oncemq_build_info")
+
+	s.checkCopierAsAdmin()
+	s.checkRelayAsAdmin()
+}
+
 // The only founder must not create a second cluster when it loses its volume while alone.
 func testSinglePodGrows(t *testing.T, network *localNetwork) {
 	s := newStatefulSet(network)
 	nodePorts := openExternal("type: NodePort")
-	s.apply("replicas: 1\nfounders: 1\nhttp: {console: false}\n" + nodePorts)
+	s.install("replicas: 1\nfounders: 1\nhttp: {console: false}\n" + nodePorts)
 	s.scaleUp()
 	if body, err := fetch(s.client, newGet(t, "http://"+s.address(s.pods[0].host, 9644)+"/")); err == nil {
 		t.Errorf("the console is on: %.100s", body)
@@ -255,8 +297,11 @@ func testSinglePodGrows(t *testing.T, network *localNetwork) {
 	id := s.pods[0].status().ClusterID
 	s.pods[0].produce("1")
 
-	s.apply(fmt.Sprintf("replicas: 3\nfounders: 1\nclusterId: %q\n%s", id, nodePorts))
+	s.recordClusterID()
+	s.apply("replicas: 3\nfounders: 1\n" + nodePorts)
 	s.scaleUp()
+	s.pods[1].checkAPI(false, true) // kubectl port-forward
+	s.pods[1].checkAPI(true, false)
 	s.checkNodePorts()
 	s.pods[0].exec("topic", "alter", "payments", "--replication-factor", "3", "--wait")
 	await(t, "three metadata voters", func() error {
@@ -287,12 +332,13 @@ func testSecuredChart(t *testing.T, network *localNetwork) {
 	publicCA := testcert.NewCA()
 	s.secrets["public-certificate"] = t.TempDir()
 	publicCA.Server().Write(s.secrets["public-certificate"], "tls")
-	s.apply(securedValues)
+	s.install(securedValues)
 	balancers := s.startLoadBalancers("pay-oncemq-0.kafka.invalid:9094", "other.invalid:443", "pay-oncemq-2.kafka.invalid:9094")
 	s.scaleUp()
 
 	s.pods[0].produce("3")
 	s.pods[1].consume()
+	s.recordClusterID()
 	checkSecuredExternalAccess(t, balancers, publicCA.ClientConfig())
 	s.checkCopier()
 	s.checkRelay()

@@ -54,7 +54,11 @@ type chartObject struct {
 		Service                  serviceSpec `yaml:",inline"`
 		Template                 yaml.Node
 		VolumeClaimTemplates     []struct{ Metadata struct{ Name string } } `yaml:"volumeClaimTemplates"`
-		Groups                   []struct{ Rules []alertRule }
+		Endpoints                []struct {
+			Authorization struct{ Credentials struct{ Name, Key string } }
+			BasicAuth     struct{ Password struct{ Name string } } `yaml:"basicAuth"`
+		} `yaml:"podMetricsEndpoints"`
+		Groups []struct{ Rules []alertRule }
 	}
 }
 
@@ -99,15 +103,15 @@ func TestChartPassesLint(t *testing.T) {
 func TestChartRejectsUnsafeValues(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]string{
-		"replicas: 1":                         "at least founders",
-		"{replicas: 4, founders: 4}":          "founders",
-		"{replicas: 2, founders: 1}":          "two nodes",
-		"founders: 1":                         "clusterId is required",
-		"sasl: {mechanisms: [SCRAM-SHA-512]}": "needs clusterSecret",
-		"admin: {secretName: a}":              "needs sasl",
-		"http: {login: true}":                 "needs tls",
-		"tls: {secretname: a}":                "secretname",
-		"mirror: {enabled: true}":             "needs mirror.source",
+		"replicas: 1":                "at least founders",
+		"{replicas: 4, founders: 4}": "founders",
+		"{replicas: 2, founders: 1}": "two nodes",
+		"{allowAnonymous: true, sasl: {mechanisms: [SCRAM-SHA-512]}}":                "needs clusterSecret",
+		"{allowAnonymous: true, admin: {secretName: a}}":                             "needs sasl",
+		"sasl: {mechanisms: [OAUTHBEARER]}":                                          "needs sasl",
+		"http: {login: true}":                                                        "needs tls",
+		"tls: {secretname: a}":                                                       "secretname",
+		"mirror: {enabled: true}":                                                    "needs mirror.source",
 		"{tls: {secretName: a}, mirror: {enabled: true, source: {secretName: b}}}":   "needs mirror.destination",
 		"mirror: {source: {bootstrap: kafka}}":                                       "bootstrap",
 		"outbox: {enabled: true}":                                                    "needs outbox.database",
@@ -126,6 +130,9 @@ func TestChartHasTheMonitoringFiles(t *testing.T) {
 	objects := renderChart(t, securedValues)
 	if objects["ConfigMap/pay-oncemq-dashboard"].Data["oncemq.json"] != ostest.ReadText(t, dashboardFile) {
 		t.Errorf("the ConfigMap differs from %s", dashboardFile)
+	}
+	if login := objects["PodMonitor/pay-oncemq"].Spec.Endpoints[0].BasicAuth.Password.Name; login != "scraper" {
+		t.Errorf("the PodMonitor logs in with the Secret %q, want that of loginSecretName", login)
 	}
 	var rules []alertRule
 	for _, g := range objects["PrometheusRule/pay-oncemq"].Spec.Groups {

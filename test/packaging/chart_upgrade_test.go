@@ -20,13 +20,23 @@ var discovery = map[string]string{
 	"/api":     `{"versions": ["v1"]}`,
 	"/apis": `{"groups": [
 		{"name": "apps", "versions": [{"groupVersion": "apps/v1", "version": "v1"}]},
+		{"name": "batch", "versions": [{"groupVersion": "batch/v1", "version": "v1"}]},
+		{"name": "rbac.authorization.k8s.io", "versions": [{"groupVersion": "rbac.authorization.k8s.io/v1", "version": "v1"}]},
 		{"name": "policy", "versions": [{"groupVersion": "policy/v1", "version": "v1"}]}]}`,
 	"/api/v1": `{"resources": [
 		{"name": "pods", "kind": "Pod", "namespaced": true},
+		{"name": "configmaps", "kind": "ConfigMap", "namespaced": true},
+		{"name": "serviceaccounts", "kind": "ServiceAccount", "namespaced": true},
 		{"name": "services", "kind": "Service", "namespaced": true}]}`,
+	"/apis/rbac.authorization.k8s.io/v1": `{"resources": [
+		{"name": "roles", "kind": "Role", "namespaced": true},
+		{"name": "rolebindings", "kind": "RoleBinding", "namespaced": true}]}`,
+	"/apis/batch/v1":  `{"resources": [{"name": "jobs", "kind": "Job", "namespaced": true}]}`,
 	"/apis/apps/v1":   `{"resources": [{"name": "statefulsets", "kind": "StatefulSet", "namespaced": true}]}`,
 	"/apis/policy/v1": `{"resources": [{"name": "poddisruptionbudgets", "kind": "PodDisruptionBudget", "namespaced": true}]}`,
 }
+
+const statefulSetPath = "/apis/apps/v1/namespaces/shop/statefulsets/pay-oncemq"
 
 // podStates has the metadata and status of a pod in each state.
 var podStates = map[string]string{
@@ -43,8 +53,9 @@ var podStates = map[string]string{
 func servePods(t *testing.T, whenDeleted string, states []string) string {
 	const spec = `{"containers": [{"readinessProbe": {"httpGet": {"path": "/readyz?caught-up"}}}]}`
 	responses := maps.Clone(discovery)
-	responses["/apis/apps/v1/namespaces/shop/statefulsets/pay-oncemq"] = fmt.Sprintf(
-		`{"apiVersion": "apps/v1", "kind": "StatefulSet", "spec": {"replicas": %d, "persistentVolumeClaimRetentionPolicy": {"whenDeleted": %q}}}`,
+	responses[statefulSetPath] = fmt.Sprintf(
+		`{"apiVersion": "apps/v1", "kind": "StatefulSet", "spec": {"replicas": %d, "persistentVolumeClaimRetentionPolicy": {"whenDeleted": %q},
+		"template": {"spec": {"volumes": [{"configMap": {}}, {"secret": {"secretName": "pay-oncemq-admin"}}, {"secret": {"secretName": "pay-oncemq-cluster"}}]}}}}`,
 		len(states), whenDeleted)
 	for i, state := range states {
 		if state != "missing" {
@@ -52,7 +63,12 @@ func servePods(t *testing.T, whenDeleted string, states []string) string {
 			responses[path] = fmt.Sprintf(`{"apiVersion": "v1", "kind": "Pod", "spec": %s, %s}`, spec, podStates[state])
 		}
 	}
+	return serveResponses(t, responses)
+}
 
+// serveResponses starts a Kubernetes API with a response for each path, and returns its kubeconfig
+// file.
+func serveResponses(t *testing.T, responses map[string]string) string {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		response, found := responses[r.URL.Path]
 		if !found {
@@ -79,6 +95,21 @@ func TestChartUpgradeKeepsAStatefulSetThatOwnsItsClaims(t *testing.T) {
 	out, err := renderUpgrade(t, "", servePods(t, "Delete", []string{"down", "down", "down"}))
 	if recreated := strings.Contains(out, "helm.sh/hook: pre-upgrade\n"); err != nil || recreated {
 		t.Errorf("recreated = %t, error = %v, want an ordinary update", recreated, err)
+	}
+}
+
+func TestChartUpgradeAddsNoLoginToAnOpenCluster(t *testing.T) {
+	responses := maps.Clone(discovery)
+	responses[statefulSetPath] = `{"apiVersion": "apps/v1", "kind": "StatefulSet", "spec": {"replicas": 0}}`
+	kubeconfig := serveResponses(t, responses)
+
+	// With --reuse-values, allowAnonymous is missing.
+	const ownSecrets = "{admin: {secretName: a}, clusterSecret: {secretName: b}}"
+	for values, refused := range map[string]bool{"": true, "allowAnonymous: null": true, "allowAnonymous: true": false, ownSecrets: false} {
+		_, err := renderUpgrade(t, values, kubeconfig)
+		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "set allowAnonymous: true") {
+			t.Errorf("%q: error = %v, want refused = %t", values, err, refused)
+		}
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
-	"path/filepath"
 	"regexp"
 	"testing"
 	"time"
@@ -16,18 +15,24 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
-	"github.com/oncemq/oncemq/internal/testutil/ostest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
 
 // This file has what the tests of the copier and of the outbox relay share.
 
-// awaitMetric waits until a line of the metrics at url begins with a match of pattern, and returns
-// that scrape.
-func awaitMetric(t *testing.T, url, pattern string) (scrape string) {
+// scrapeTarget is the URL of some metrics, and their token if they need one.
+type scrapeTarget struct{ url, token string }
+
+// awaitMetric waits until a line of the metrics begins with a match of pattern, and returns that
+// scrape.
+func awaitMetric(t *testing.T, target scrapeTarget, pattern string) (scrape string) {
 	t.Helper()
+	req := newGet(t, target.url)
+	if target.token != "" {
+		req.Header.Set("Authorization", "Bearer "+target.token)
+	}
 	await(t, "metric "+pattern, func() (err error) {
-		scrape, err = fetch(http.DefaultClient, newGet(t, url))
+		scrape, err = fetch(http.DefaultClient, req)
 		if err == nil && !regexp.MustCompile(`\n`+pattern).MatchString(scrape) {
 			err = fmt.Errorf("it is not in:\n%s", scrape)
 		}
@@ -53,7 +58,7 @@ func scrapeCommand(t *testing.T, cmd *cobra.Command, pattern string, args ...str
 		}
 	}()
 
-	return awaitMetric(t, "http://"+address+"/metrics", pattern)
+	return awaitMetric(t, scrapeTarget{url: "http://" + address + "/metrics"}, pattern)
 }
 
 // writeAdminProperties creates a Secret with which a client logs in to the pods of securedValues.
@@ -64,9 +69,9 @@ func (s *statefulSet) writeAdminProperties(secret string) {
 	testcert.WriteFile(s.secrets[secret], "client.properties", fmt.Appendf(nil, properties, s.secrets["certificate"]))
 }
 
-// startClient starts a pod of the Deployment "copier" or "outbox", and returns the URL of its
-// metrics.
-func (s *statefulSet) startClient(name string) (pod *localContainer, metrics string) {
+// startClient starts a pod of the Deployment "copier" or "outbox", and returns what its
+// PodMonitor scrapes.
+func (s *statefulSet) startClient(name string) (pod *localContainer, metrics scrapeTarget) {
 	deployment := s.objects["Deployment/pay-oncemq-"+name]
 	var template podTemplate
 	if err := deployment.Spec.Template.Decode(&template); err != nil {
@@ -82,20 +87,17 @@ func (s *statefulSet) startClient(name string) (pod *localContainer, metrics str
 
 	for _, v := range spec.Env {
 		if ref := v.ValueFrom.SecretKeyRef; ref.Name != "" {
-			v.Value = ostest.ReadText(s.t, filepath.Join(s.secrets[ref.Name], ref.Key))
+			v.Value = s.readSecret(ref.Name, ref.Key)
 		}
 		pod.env = append(pod.env, v.Name+"="+v.Value)
 	}
 
-	volumes := map[string]string{}
-	for _, v := range template.Spec.Volumes {
-		volumes[v.Name] = s.secrets[v.Secret["secretName"]]
-	}
+	volumes := s.volumes(pod, template)
 	for _, m := range spec.VolumeMounts {
 		pod.mount(volumes[m.Name], m.MountPath)
 	}
 	pod.start()
-	return pod, "http://" + address + "/metrics"
+	return pod, scrapeTarget{"http://" + address + "/metrics", s.monitorToken("pay-oncemq-" + name)}
 }
 
 // renderClient returns the container of the Deployment "copier" or "outbox". It checks that the

@@ -30,7 +30,7 @@ func TestDeploymentsRunAsLocalProcesses(t *testing.T) {
 	}
 	for name, test := range map[string]func(*testing.T, *localNetwork){
 		"compose": testCompose, "chart": testChartLifecycle, "secured chart": testSecuredChart, "single pod": testSinglePodGrows,
-		"relay unit": testRelayUnit,
+		"relay unit": testRelayUnit, "secrets Job": testSecretsJob,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

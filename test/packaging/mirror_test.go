@@ -55,6 +55,17 @@ func (s *statefulSet) checkCopier() {
 	copier.stop()
 }
 
+// checkCopierAsAdmin runs the Deployment of plaintextMirror, which has no Secret of its own.
+func (s *statefulSet) checkCopierAsAdmin() {
+	source := brokertest.Start(s.t, 1).Addr(1)
+	s.addresses["kafka:9092"] = source
+	s.container("").exec("topic", "create", "orders", "-b", "kafka:9092")
+
+	copier, metrics := s.startClient("copier")
+	awaitMetric(s.t, metrics, `oncemq_mirror_checkpoint_timestamp_seconds [1-9]`)
+	copier.stop()
+}
+
 func TestChartKeepsCopierApartFromBrokers(t *testing.T) {
 	t.Parallel()
 	container := renderClient(t, "copier", plaintextMirror)

@@ -3,6 +3,7 @@
 package packaging_test
 
 import (
+	"fmt"
 	"io"
 	"net"
 	"path"
@@ -77,7 +78,7 @@ func startSecuredDatabase(t *testing.T, table string) map[string]string {
 
 // checkRelayed waits until a running relay has sent the row of createOutbox, and then stops it.
 // admin runs a command against the cluster.
-func checkRelayed(t *testing.T, relay *localContainer, metrics, table string, admin func(...string) string) {
+func checkRelayed(t *testing.T, relay *localContainer, metrics scrapeTarget, table string, admin func(...string) string) {
 	t.Helper()
 	awaitMetric(t, metrics, `oncemq_outbox_rows_total\{outcome="sent",topic="invoices"\} 1`)
 	if got := admin("consume", "invoices", "-e"); got != "relayed\n" {
@@ -111,6 +112,25 @@ func (s *statefulSet) checkRelay() {
 	checkRelayed(t, relay, metrics, table, s.pods[1].exec)
 }
 
+// checkRelayAsAdmin runs the Deployment of plaintextOutbox, which has a Secret only for its database.
+func (s *statefulSet) checkRelayAsAdmin() {
+	const table = "oncemq_outbox"
+	url := pgtest.Database(s.t)
+	createOutbox(s.t, url, table)
+
+	database := pgtest.Connect(s.t, url).Config()
+	s.secrets["shop-db"] = s.t.TempDir()
+	for key, value := range map[string]string{
+		"host": database.Host, "port": fmt.Sprint(database.Port), "dbname": database.Database, "user": database.User, "password": database.Password,
+	} {
+		testcert.WriteFile(s.secrets["shop-db"], key, []byte(value))
+	}
+
+	s.pods[1].exec("topic", "create", "invoices", "--idempotency-keys")
+	relay, metrics := s.startClient("outbox")
+	checkRelayed(s.t, relay, metrics, table, s.pods[1].exec)
+}
+
 // testRelayUnit runs the unit's command with the options that docs/outbox.md shows.
 func testRelayUnit(t *testing.T, network *localNetwork) {
 	const table = "billing.outbox"
@@ -138,7 +158,7 @@ func testRelayUnit(t *testing.T, network *localNetwork) {
 	command := submatches(`(?m)^ExecStart=\S+ (.*)`, unit)[0]
 	relay.args = strings.Fields(strings.Replace(command, "$OUTBOX_OPTIONS", flags, 1))
 	relay.start()
-	checkRelayed(t, relay, "http://"+network.address("relay", 9646)+"/metrics", table, admin)
+	checkRelayed(t, relay, scrapeTarget{url: "http://" + network.address("relay", 9646) + "/metrics"}, table, admin)
 }
 
 func TestChartKeepsRelayApartFromBrokers(t *testing.T) {

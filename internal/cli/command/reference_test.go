@@ -85,6 +85,9 @@ func TestReferenceCommands(t *testing.T) {
 	cmdutil.YesFlag(shared, new(bool))
 	index, sections := docgen.Header("Command", "Purpose"), ""
 	for _, cmd := range rootCommand(nil).Commands() {
+		if cmd.Hidden {
+			continue
+		}
 		index += docgen.Row(fmt.Sprintf("[`%s`](#oncemq-%[1]s)", cmd.Name()), cmd.Short)
 		sections += commandSection(cmd, "##", shared.Flags())
 	}

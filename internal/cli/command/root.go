@@ -22,6 +22,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cli/access"
 	"github.com/oncemq/oncemq/internal/cli/backupcmd"
+	"github.com/oncemq/oncemq/internal/cli/chartcmd"
 	"github.com/oncemq/oncemq/internal/cli/clustercmd"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/cli/consume"
@@ -97,7 +98,7 @@ tests a cluster before it goes into production.`,
 		access.SecretCommand(), access.UserCommand(), access.ACLCommand(), access.QuotaCommand(),
 		backupcmd.Command(), backupcmd.RestoreCommand(), offlinecmd.CheckDataCommand(), offlinecmd.AcceptLossCommand(),
 		toolscmd.VerifyCommand(), toolscmd.BenchCommand(), toolscmd.DemoCommand(),
-		profileCommand(), versionCommand(),
+		profileCommand(), versionCommand(), chartcmd.Command(),
 	)
 	useDecimalFlags(root)
 	trackRepeatedFlags(root)

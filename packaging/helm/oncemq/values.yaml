@@ -13,8 +13,8 @@ replicas: 3
 # Number of pods that create the cluster: 1, 3, 5 or 7. All later pods join it. Keep this value when
 # you change replicas.
 founders: 3
-# Set this after the first start, so that empty volumes can never become a second cluster.
-# `oncemq cluster status` prints it.
+# The cluster's ID, which keeps empty volumes from becoming a second cluster. Empty: a Job records it
+# in the ConfigMap NAME-id once the cluster is ready.
 clusterId: ""
 
 # Kubernetes does not let these change after the installation. Volumes are never deleted.
@@ -32,9 +32,14 @@ extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
 
-# The chart creates no Secret. Each secretName below names one in the release's namespace.
+# Each secretName below names a Secret in the release's namespace. A first installation generates
+# those for the admin and the nodes that you do not name. An upgrade never adds them to a cluster.
 
+# true generates neither, and so runs without logins and a cluster secret unless you set them below.
+# Every pod can then read and change all data. An upgrade of such a cluster needs this value.
+allowAnonymous: false
 # Mutual TLS between nodes. The key "secret" holds the output of `oncemq secret new -`.
+# Empty: the generated Secret NAME-cluster.
 clusterSecret:
   secretName: ""
 # TLS on the Kafka and HTTP ports, from the keys tls.crt and tls.key. The certificate must name the
@@ -43,15 +48,16 @@ clusterSecret:
 tls:
   secretName: ""
 sasl:
-  # Such as [SCRAM-SHA-512]. Needs clusterSecret and admin.
+  # Empty: [SCRAM-SHA-512], or none with allowAnonymous.
   mechanisms: []
 # The first admin, with the password in the key "password". A new cluster then enforces ACLs.
+# Empty: the generated Secret NAME-admin.
 admin:
   user: admin
   secretName: ""
 http:
-  # Require a login for the console, the HTTP API and the metrics. Needs tls and sasl. Without it,
-  # the console and the API serve only `kubectl port-forward`.
+  # Pass --http-auth, which needs tls. With logins on the Kafka port, the console, the HTTP API and
+  # the metrics require one anyway. Without tls, users log in only through `kubectl port-forward`.
   login: false
   # false turns the console and the HTTP API off.
   console: true
@@ -88,6 +94,7 @@ external:
   tlsSecretName: ""
   # The listener has the mechanisms of sasl. Flags in extraArgs do not apply to it: repeat them as in
   # --listener=external.tls-client-ca=FILE. The chart requires SASL and TLS unless these are true.
+  # The first matters only with allowAnonymous.
   allowUnauthenticated: false
   allowPlaintext: false
 
@@ -103,7 +110,7 @@ mirror:
     # Empty: plaintext without a login.
     secretName: ""
   destination:
-    # Required with tls or sasl. The copier connects to the client Service.
+    # Required with tls. Empty: the admin's login. The copier connects to the client Service.
     secretName: ""
   # Regular expressions. Empty: all.
   topics: ""
@@ -131,8 +138,9 @@ outbox:
     # PostgreSQL's sslmode. Set it to disable for a database without TLS.
     sslMode: verify-full
   client:
-    # Required with tls or sasl. A Secret with Kafka client properties in the key client.properties.
-    # Its other keys are files in /etc/oncemq/client. The relay connects to the client Service.
+    # A Secret with Kafka client properties in the key client.properties. Its other keys are files in
+    # /etc/oncemq/client. Required with tls. Empty: the admin's login. The relay connects to the client
+    # Service.
     secretName: ""
   # [SCHEMA.]NAME. Empty: oncemq_outbox. For one in each schema, put --all-tables into extraArgs.
   table: ""
@@ -147,12 +155,16 @@ outbox:
 monitoring:
   # Added to the PodMonitors and the PrometheusRule, for the selectors of your Prometheus.
   labels: {}
+  # A Secret whose key "token", of at least 16 characters, admits a scraper to the metrics of the
+  # nodes, the copier and the relay. Empty: the Secret NAME-metrics, which an upgrade generates too.
+  tokenSecretName: ""
   podMonitor:
     enabled: false
     interval: 15s
     # With tls: a Secret whose key ca.crt verifies the certificate. Empty: the system's CAs.
     caSecretName: ""
-    # With http.login: a Secret with the username and password of a user who may DESCRIBE the cluster.
+    # With tls: a Secret with the username and password of a user who may DESCRIBE the cluster, with
+    # which to scrape the nodes. Empty: the token.
     loginSecretName: ""
   # The alert rules and the dashboard cover all releases, so enable each in only one.
   prometheusRule:

@@ -16,7 +16,7 @@ kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir certs --token-aut
   --bind-address 127.0.0.1 --advertise-address 172.30.0.1 --service-cluster-ip-range 10.96.0.0/24 \
   --service-account-issuer test --service-account-key-file accounts.key \
   --service-account-signing-key-file accounts.key --audit-policy-file policy.json --audit-log-path audit \
-  --disable-admission-plugins ServiceAccount,TaintNodesByCondition &>apiserver.log &
+  --authorization-mode RBAC --disable-admission-plugins ServiceAccount,TaintNodesByCondition &>apiserver.log &
 until kubectl get --raw /readyz; do sleep 1; done
 options=(--kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0)
 kube-scheduler "${options[@]}" &>scheduler.log &

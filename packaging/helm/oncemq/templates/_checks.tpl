@@ -1,30 +1,26 @@
 {{/* Rejects values that would lose a majority, split the cluster or leave it open. */}}
 {{- define "oncemq.check" -}}
 {{- $v := .Values -}}
+{{- $security := include "oncemq.security" . | fromYaml -}}
 {{- if lt (int $v.replicas) (int $v.founders) -}}
   {{- fail "replicas must be at least founders; for a new single node, set both to 1" -}}
 {{- end -}}
 {{- if eq (int $v.replicas) 2 -}}
   {{- fail "two nodes tolerate no failure: set replicas to 1, or to at least 3" -}}
 {{- end -}}
-{{- if and (eq (int $v.founders) 1) (gt (int $v.replicas) 1) (not $v.clusterId) -}}
-  {{- fail "clusterId is required to grow from one founder, which could otherwise create a second cluster after losing its volume" -}}
+{{- if and $security.mechanisms (not (and $security.cluster $security.admin)) -}}
+  {{- fail "with allowAnonymous, sasl.mechanisms needs clusterSecret.secretName and admin.secretName" -}}
 {{- end -}}
-{{- if and $v.sasl.mechanisms (not (and $v.clusterSecret.secretName $v.admin.secretName)) -}}
-  {{- fail "sasl.mechanisms needs clusterSecret.secretName and admin.secretName" -}}
-{{- end -}}
-{{- if and $v.admin.secretName (not (without $v.sasl.mechanisms "OAUTHBEARER")) -}}
-  {{- fail "admin.secretName needs sasl.mechanisms with SCRAM or PLAIN, by which the admin logs in" -}}
+{{- if and $security.admin (not (without $security.mechanisms "OAUTHBEARER")) -}}
+  {{- fail "the admin needs sasl.mechanisms with SCRAM or PLAIN to log in" -}}
 {{- end -}}
 {{- if and (has "PLAIN" $v.sasl.mechanisms) (not $v.tls.secretName) -}}
   {{- fail "the SASL mechanism PLAIN needs tls.secretName" -}}
 {{- end -}}
-{{- if and $v.http.login (not (and $v.tls.secretName $v.sasl.mechanisms)) -}}
+{{- if and $v.http.login (not (and $v.tls.secretName $security.mechanisms)) -}}
   {{- fail "http.login needs tls.secretName and sasl.mechanisms" -}}
 {{- end -}}
-{{- if and $v.http.login $v.monitoring.podMonitor.enabled (not $v.monitoring.podMonitor.loginSecretName) -}}
-  {{- fail "with http.login, the PodMonitor needs monitoring.podMonitor.loginSecretName" -}}
-{{- end -}}
+{{- include "oncemq.checkRunningCluster" . -}}
 
 {{- /*
 A decommissioned node exits, so a pod that stays ready is still a member. Kubernetes takes several

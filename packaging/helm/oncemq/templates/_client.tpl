@@ -1,6 +1,6 @@
 {{/*
 What the Deployments of the copier and the outbox relay share. A template with a list takes the
-context and the client's name, which is "copier" or "outbox".
+context and the client's name, which is "copier" or "outbox". The Jobs use some of them too.
 */}}
 
 {{/* Another name keeps the pod out of the brokers' Services, PodMonitor and disruption budget. */}}
@@ -22,6 +22,10 @@ annotations: {{- toYaml . | nindent 2 }}
 
 {{- define "oncemq.client.podSpec" -}}
 automountServiceAccountToken: false
+{{ include "oncemq.client.placement" . }}
+{{- end }}
+
+{{- define "oncemq.client.placement" -}}
 enableServiceLinks: false
 securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 {{- with .Values.image.pullSecrets }}
@@ -52,28 +56,46 @@ securityContext:
 terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 
-{{/* These two take the names of Secrets, by their directory in /etc/oncemq. A name may be empty. */}}
-{{- define "oncemq.client.volumeMounts" -}}
-{{- if values . | compact -}}
-volumeMounts:
-  {{- range $volume, $secret := . }}
-  {{- if $secret }}
-  - {name: {{ $volume }}, mountPath: /etc/oncemq/{{ $volume }}, readOnly: true}
-  {{- end }}
-  {{- end }}
+{{/*
+Renders as YAML how a client logs in to the cluster: "config" is the file with its properties, if it
+needs one, and "volumes" has its volumes by their directory in /etc/oncemq. Takes a list of the
+context, the names of the client's Secrets by directory, and the directory for this cluster's.
+Without a Secret of its own, the client uses the admin's profile.
+*/}}
+{{- define "oncemq.client.access" -}}
+{{- $context := first . -}}
+{{- $own := last . -}}
+{{- $security := include "oncemq.security" $context | fromYaml -}}
+{{- $secrets := merge (dict "metrics" $security.metrics) (index . 1) -}}
+{{- $volumes := dict -}}
+{{- if get $secrets $own -}}
+config: /etc/oncemq/{{ $own }}/client.properties
+{{- else if $security.mechanisms -}}
+config: /etc/oncemq/profiles/pod.properties
+  {{- $_ := set $secrets "admin" $security.admin -}}
+  {{- $_ := set $volumes "profiles" (dict "configMap" (dict "name" (printf "%s-profile" (include "oncemq.name" $context)))) -}}
+{{- end -}}
+{{- range $directory, $secret := $secrets -}}
+  {{- if $secret -}}
+    {{- $_ := set $volumes $directory (dict "secret" (dict "secretName" $secret "defaultMode" 0440)) -}}
+  {{- end -}}
 {{- end }}
+volumes: {{ toJson $volumes }}
+{{- end }}
+
+{{/* These two take the result of oncemq.client.access. */}}
+{{- define "oncemq.client.volumeMounts" -}}
+volumeMounts:
+  {{- range $name, $_ := .volumes }}
+  - {name: {{ $name }}, mountPath: /etc/oncemq/{{ $name }}, readOnly: true}
+  {{- end }}
 {{- end }}
 
 {{- define "oncemq.client.volumes" -}}
-{{- if values . | compact -}}
 volumes:
-  {{- range $volume, $secret := . }}
-  {{- if $secret }}
-  - name: {{ $volume }}
-    secret: {secretName: {{ quote $secret }}, defaultMode: 0440}
+  {{- range $name, $source := .volumes }}
+  - {{ merge (dict "name" $name) $source | toJson }}
   {{- end }}
-  {{- end }}
-{{- end }}
 {{- end }}
 
 {{- define "oncemq.client.podMonitor" -}}
@@ -92,6 +114,7 @@ spec:
   podMetricsEndpoints:
     - port: metrics
       interval: {{ quote $context.Values.monitoring.podMonitor.interval }}
+      {{- include "oncemq.metricsAuthorization" $context | nindent 6 }}
       relabelings:
         # The alert rules recognize the kind of client by the start of its job.
         - {action: replace, targetLabel: job, replacement: "oncemq-{{ last . }}/{{ $context.Release.Namespace }}/{{ $context.Release.Name }}"}

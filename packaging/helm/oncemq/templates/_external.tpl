@@ -35,8 +35,9 @@ advertises that address with the port on which it listens, so a pod listens on i
 {{/* Rejects external access that is open by accident, or with which clients would miss a node. */}}
 {{- define "oncemq.checkExternal" -}}
 {{- $v := .Values -}}
+{{- $security := include "oncemq.security" . | fromYaml -}}
 {{- with $e := include "oncemq.external" . | fromYaml -}}
-{{- if not (or $v.sasl.mechanisms $e.allowUnauthenticated) -}}
+{{- if not (or $security.mechanisms $e.allowUnauthenticated) -}}
   {{- fail "external access needs sasl.mechanisms; to let everyone who reaches it read and change all data, set external.allowUnauthenticated" -}}
 {{- end -}}
 {{- if not (or $e.tlsSecretName $e.allowPlaintext) -}}

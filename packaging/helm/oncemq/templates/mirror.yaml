@@ -7,9 +7,10 @@
 {{- if not (or $bootstrap $secrets.source) -}}
   {{- fail "mirror.enabled needs mirror.source.bootstrap or mirror.source.secretName" -}}
 {{- end -}}
-{{- if and (or .Values.tls.secretName .Values.sasl.mechanisms) (not $secrets.destination) -}}
-  {{- fail "with tls or sasl, mirror.enabled needs mirror.destination.secretName" -}}
+{{- if and .Values.tls.secretName (not $secrets.destination) -}}
+  {{- fail "with tls, mirror.enabled needs mirror.destination.secretName" -}}
 {{- end -}}
+{{- $access := include "oncemq.client.access" (list . $secrets "destination") | fromYaml -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -33,14 +34,15 @@ spec:
             - run
             - --bootstrap={{ include "oncemq.serviceHost" . }}:9092
             - --metrics-listen=:9645
+            - --metrics-token-file=/etc/oncemq/metrics/token
             {{- with $bootstrap }}
             - {{ printf "--from=%s" . | quote }}
             {{- end }}
             {{- if $secrets.source }}
             - --from-config=/etc/oncemq/source/client.properties
             {{- end }}
-            {{- if $secrets.destination }}
-            - --command-config=/etc/oncemq/destination/client.properties
+            {{- with $access.config }}
+            - --command-config={{ . }}
             {{- end }}
             {{- with $mirror.topics }}
             - {{ printf "--topics=%s" . | quote }}
@@ -58,7 +60,7 @@ spec:
           ports:
             - {name: metrics, containerPort: 9645}
           resources: {{- $mirror.resources | default dict | toYaml | nindent 12 }}
-          {{- include "oncemq.client.volumeMounts" $secrets | nindent 10 }}
-      {{- include "oncemq.client.volumes" $secrets | nindent 6 }}
+          {{- include "oncemq.client.volumeMounts" $access | nindent 10 }}
+      {{- include "oncemq.client.volumes" $access | nindent 6 }}
 {{ include "oncemq.client.podMonitor" $client }}
 {{- end }}

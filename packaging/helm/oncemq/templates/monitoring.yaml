@@ -28,10 +28,13 @@ spec:
           secret: {name: {{ quote . }}, key: ca.crt}
         {{- end }}
       {{- end }}
-      {{- with $monitoring.podMonitor.loginSecretName }}
+      {{- /* A node accepts a password from another pod only over TLS. */}}
+      {{- with and .Values.tls.secretName $monitoring.podMonitor.loginSecretName }}
       basicAuth:
         username: {name: {{ quote . }}, key: username}
         password: {name: {{ quote . }}, key: password}
+      {{- else }}
+      {{- include "oncemq.metricsAuthorization" . | nindent 6 }}
       {{- end }}
 {{- end }}
 {{- if $monitoring.prometheusRule.enabled }}

@@ -7,9 +7,10 @@
 {{- if not $database.secretName -}}
   {{- fail "outbox.enabled needs outbox.database.secretName" -}}
 {{- end -}}
-{{- if and (or .Values.tls.secretName .Values.sasl.mechanisms) (not $secrets.client) -}}
-  {{- fail "with tls or sasl, outbox.enabled needs outbox.client.secretName" -}}
+{{- if and .Values.tls.secretName (not $secrets.client) -}}
+  {{- fail "with tls, outbox.enabled needs outbox.client.secretName" -}}
 {{- end -}}
+{{- $access := include "oncemq.client.access" (list . $secrets "client") | fromYaml -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -40,8 +41,9 @@ spec:
             - run
             - --bootstrap={{ include "oncemq.serviceHost" . }}:9092
             - --metrics-listen=:9646
-            {{- if $secrets.client }}
-            - --command-config=/etc/oncemq/client/client.properties
+            - --metrics-token-file=/etc/oncemq/metrics/token
+            {{- with $access.config }}
+            - --command-config={{ . }}
             {{- end }}
             {{- with $outbox.table }}
             - {{ printf "--table=%s" . | quote }}
@@ -67,7 +69,7 @@ spec:
           ports:
             - {name: metrics, containerPort: 9646}
           resources: {{- $outbox.resources | default dict | toYaml | nindent 12 }}
-          {{- include "oncemq.client.volumeMounts" $secrets | nindent 10 }}
-      {{- include "oncemq.client.volumes" $secrets | nindent 6 }}
+          {{- include "oncemq.client.volumeMounts" $access | nindent 10 }}
+      {{- include "oncemq.client.volumes" $access | nindent 6 }}
 {{ include "oncemq.client.podMonitor" $client }}
 {{- end }}

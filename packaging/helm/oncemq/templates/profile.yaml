@@ -1,7 +1,8 @@
 {{- $tls := .Values.tls.secretName -}}
-{{- $mechanism := without .Values.sasl.mechanisms "OAUTHBEARER" | first -}}
+{{- $mechanism := without (include "oncemq.security" . | fromYaml).mechanisms "OAUTHBEARER" | first -}}
 {{- if or $tls $mechanism -}}
-# How the commands of `kubectl exec` connect to their own pod. It holds no secret.
+# How the commands of `kubectl exec` connect, and a copier or relay without a Secret of its own. It
+# holds no secret.
 apiVersion: v1
 kind: ConfigMap
 metadata:

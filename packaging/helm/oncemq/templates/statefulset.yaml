@@ -2,7 +2,8 @@
 {{- $name := include "oncemq.name" . -}}
 {{- $host := printf "$(POD_NAME).%s" (include "oncemq.podDomain" .) -}}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secretName) -}}
-{{- $secrets := dict "cluster" .Values.clusterSecret.secretName "tls" .Values.tls.secretName "admin" .Values.admin.secretName -}}
+{{- $security := include "oncemq.security" . | fromYaml -}}
+{{- $secrets := pick $security "admin" "cluster" "metrics" | merge (dict "tls" .Values.tls.secretName) -}}
 {{- $external := include "oncemq.external" . | fromYaml -}}
 {{- $_ := set $secrets "external-tls" ($external.tlsSecretName | default "") -}}
 {{- $annotations := .Values.podAnnotations -}}
@@ -11,7 +12,7 @@
   {{- $addresses := pick .Values.external "type" "domain" "port" "firstNodePort" "pods" | toJson | sha256sum -}}
   {{- $annotations = merge (dict "oncemq/external-addresses" $addresses) ($annotations | default dict) -}}
 {{- end -}}
-{{- $profile := or .Values.tls.secretName .Values.sasl.mechanisms -}}
+{{- $profile := or .Values.tls.secretName $security.mechanisms -}}
 {{- /* With --reuse-values, a release from an older chart lacks this value. */ -}}
 {{- $strategy := .Values.updateStrategy | default "RollingUpdate" -}}
 apiVersion: apps/v1
@@ -100,6 +101,10 @@ spec:
             {{- with .Values.clusterId }}
             - --cluster-id={{ . }}
             {{- end }}
+            - --metrics-token-file=/etc/oncemq/metrics/token
+            {{- if .Values.allowAnonymous }}
+            - --allow-anonymous
+            {{- end }}
             {{- if $secrets.cluster }}
             - --cluster-secret-file=/etc/oncemq/cluster/secret
             {{- end }}
@@ -109,7 +114,7 @@ spec:
             - --http-tls-cert=/etc/oncemq/tls/tls.crt
             - --http-tls-key=/etc/oncemq/tls/tls.key
             {{- end }}
-            {{- with .Values.sasl.mechanisms }}
+            {{- with $security.mechanisms }}
             - --sasl={{ join "," . }}
             - {{ printf "--bootstrap-user=%s" $.Values.admin.user | quote }}
             - --bootstrap-password-file=/etc/oncemq/admin/password
@@ -124,7 +129,7 @@ spec:
             - --listener=external.tls-cert=/etc/oncemq/external-tls/tls.crt
             - --listener=external.tls-key=/etc/oncemq/external-tls/tls.key
             {{- end }}
-            {{- with .Values.sasl.mechanisms }}
+            {{- with $security.mechanisms }}
             - --listener=external.sasl={{ join "," . }}
             {{- end }}
             {{- end }}
@@ -151,6 +156,12 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.hostIP
+            {{- end }}
+            {{- if not .Values.clusterId }}
+            # It is missing until the cluster has been ready once; see clusterid.yaml.
+            - name: ONCEMQ_CLUSTER_ID
+              valueFrom:
+                configMapKeyRef: {name: {{ $name }}-id, key: id, optional: true}
             {{- end }}
             # For `kubectl exec POD -- /oncemq ...`.
             - name: ONCEMQ_BOOTSTRAP
@@ -206,7 +217,6 @@ spec:
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-      {{- if or (values $secrets | compact) $external .Values.extraVolumes }}
       volumes:
         {{- range $volume, $secret := $secrets }}
         {{- if $secret }}
@@ -225,7 +235,6 @@ spec:
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      {{- end }}
   # An upgrade cannot change this, so it has no label with a version.
   volumeClaimTemplates:
     - apiVersion: v1
