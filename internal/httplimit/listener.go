@@ -204,6 +204,11 @@ func (l *limitListener) wrap(next http.Handler) http.Handler {
 			http.Error(w, errHeaderLines.Error(), http.StatusRequestHeaderFieldsTooLarge)
 			return
 		}
+
+		// net/http sets this field only if it sees the TLS connection itself.
+		if secure, ok := r.Context().Value(connKey{}).(*limitConn).Conn.(*tls.Conn); ok {
+			r.TLS = new(secure.ConnectionState())
+		}
 		next.ServeHTTP(w, r)
 	})
 }
