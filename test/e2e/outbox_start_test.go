@@ -75,7 +75,7 @@ func TestOutboxRejectsWrongSetup(t *testing.T) {
 	for _, command := range []string{"status", "run"} {
 		s.expect(exitFailure, "PGHOST=0.0.0.0 PGSSLMODE= oncemq outbox "+command, "turn on ssl in the database", "sslmode=disable")
 	}
-	s.expect(0, "PGHOST=0.0.0.0 PGSSLMODE=disable oncemq outbox status")
+	s.expect(0, "PGHOST=0.0.0.0 PGSSLMODE=disable oncemq outbox status --table oncemq_outbox", "no rows")
 
 	// Without the guard, the invalid port would still keep the command from a default server.
 	s.expect(exitUsage, "unset PGHOST PGDATABASE; PGPORT=0 oncemq outbox status", "--db is required")
