@@ -70,7 +70,8 @@ func listConflicts(c *call) (any, error) {
 // of the topic.
 func (c *call) readingOfConflicts(conflicts ...adminapi.Conflict) *reading {
 	r := newReading(c.r.PathValue("topic"), "conflicts")
-	if r.records = len(conflicts); r.records > 0 {
+	r.records = len(conflicts)
+	if r.records > 0 {
 		r.detail += " " + offsetSpan{first: conflicts[0].Position, last: conflicts[r.records-1].Position}.String()
 	}
 	return r
