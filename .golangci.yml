@@ -56,7 +56,7 @@ linters:
           files:
             - "**/internal/{base,kafka,adminclient,recordclient,security,httplimit,storage,replication,cluster,consumergroup,offline,backup,mirror,outbox,checklist,server,httpserver}/**"
             - "**/internal/cli/**"
-            - "!**/internal/cli/{cmdutil/env,access/secret,access/user_password,backupcmd/restore,offlinecmd/checkdata,toolscmd/verify}.go"
+            - "!**/internal/cli/{cmdutil/env,access/secret,access/user_password,backupcmd/restore,chartcmd/secrets,offlinecmd/checkdata,toolscmd/verify}.go"
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"
           deny:

@@ -57,7 +57,7 @@ func TestPortsBeyondLoopbackNeedALoginOrASecret(t *testing.T) {
 		config(".properties", "listeners=PLAINTEXT://:1"):                       "listeners: anyone who reaches :1",
 		config(".properties", "advertised.listeners=PLAINTEXT://localhost:1"):   "reaches :9092",
 	} {
-		code, out := runToEnd(t, strings.Fields("serve --check-config "+flags)...)
+		code, out := runToEnd(t, strings.Fields("serve --check-config --set super.users=User:admin "+flags)...)
 		refused := code == exitUsage && strings.Contains(out, want) && strings.Contains(out, "pass --allow-anonymous")
 		if want == "" && code != 0 || want != "" && !refused {
 			t.Errorf("%s: exit code %d with %.300q, want %q", flags, code, out, want)

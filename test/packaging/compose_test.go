@@ -3,6 +3,7 @@
 package packaging_test
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -84,6 +85,14 @@ func testCompose(t *testing.T, network *localNetwork) {
 	for _, c := range nodes {
 		c.checkAPI(true, true)
 	}
+
+	// A node that remembers its cluster still replaces a lost volume.
+	nodes[2].stop()
+	if err := errors.Join(os.RemoveAll(volumes[names[2]]), os.Mkdir(volumes[names[2]], 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	nodes[2].start()
+	await(t, "health check on an empty volume", func() error { _, err := nodes[2].tryExec(nil, "health"); return err })
 
 	nodes[2].stop()
 	if _, err := os.Stat(filepath.Join(volumes[names[2]], "identity")); err != nil {
