@@ -303,8 +303,9 @@ func (s *signOn) checkLocalName() {
 	s.goToProvider("")
 	s.logInAtProvider("admin")
 	s.mentions(".login [role=alert]", "local user")
-	s.Reload()
-	s.shows(".login h1", "Log in to OnceMQ")
+	if cookies := s.Cookies(s.url); len(cookies) != 0 {
+		s.t.Errorf("cookies after the rejected sign-on = %+v, want none", cookies)
+	}
 	s.mustRejectToken(s.provider.AccessToken("admin"))
 }
 
