@@ -54,6 +54,7 @@ func TestConsoleLoginPage(t *testing.T) {
 	p.checkFailedLogout()
 	p.checkLogoutForgets()
 	p.checkOtherTab()
+	p.checkRestoredDocument()
 	p.checkEndedSession()
 	p.checkUnavailableNode()
 	p.checkIncompleteLogout()
@@ -139,6 +140,16 @@ func (p *loginPage) checkOtherTab() {
 		addEventListener("pagehide", () => other.close());
 		form.requestSubmit();
 	})(other.document.querySelector(".login form"))`, nil)
+	p.mentions("#records", "confidential")
+}
+
+// checkRestoredDocument sends the events of a browser that keeps the document for its Back button.
+// Chromium does not keep it in checkLogoutForgets, but other browsers may.
+func (p *loginPage) checkRestoredDocument() {
+	p.Eval(`(window.earlier = true, dispatchEvent(new PageTransitionEvent("pagehide", { persisted: true })))`, nil)
+	p.Await(`document.getElementById("app").textContent === ""`)
+	p.Eval(`dispatchEvent(new PageTransitionEvent("pageshow", { persisted: true }))`, nil)
+	p.Await(`!window.earlier`)
 	p.mentions("#records", "confidential")
 }
 

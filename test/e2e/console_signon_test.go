@@ -42,6 +42,9 @@ type signOn struct {
 	balancer *balancer
 	nodes    []string // HOST:PORT of each HTTP port
 	http     *http.Client
+	// firstToken is an access token of ann from seconds before the key is rotated. For one from the
+	// same second, a node cannot tell a retired key from a new one, and responds with 503.
+	firstToken string
 }
 
 // TestConsoleSingleSignOn checks sessions and tokens with a real provider. Its steps share one
@@ -262,12 +265,12 @@ func (s *signOn) checkSignOn() {
 }
 
 func (s *signOn) checkSameRights() {
-	token := s.provider.AccessToken("ann")
-	s.mustSeeOnKafkaPort(token, "notes", "payments")
+	s.firstToken = s.provider.AccessToken("ann")
+	s.mustSeeOnKafkaPort(s.firstToken, "notes", "payments")
 	s.visit("topics")
 	s.shows(column("#topics", 1), "notes", "payments")
 
-	for _, credentials := range []http.Header{s.cookie(), bearer(token)} {
+	for _, credentials := range []http.Header{s.cookie(), bearer(s.firstToken)} {
 		var session struct{ Principal string }
 		_, body := s.get(s.nodes[0], "v1/session", credentials)
 		if err := json.Unmarshal([]byte(body), &session); err != nil || session.Principal != "User:ann" {
@@ -326,19 +329,18 @@ func (s *signOn) checkRenewal() {
 
 // checkRotatedKey also lets a bearer token expire, which outlives the ID tokens of the old key.
 func (s *signOn) checkRotatedKey() {
-	old := s.provider.AccessToken("ann")
-	s.mustGet("v1/session", bearer(old), http.StatusOK)
+	s.mustGet("v1/session", bearer(s.firstToken), http.StatusOK)
 	s.provider.RotateKey()
 
 	current := s.provider.AccessToken("ann")
 	s.awaitStatus("v1/session", bearer(current), http.StatusOK)
 	s.mustSeeOnKafkaPort(current, "notes")
-	s.mustRejectToken(old)
+	s.mustRejectToken(s.firstToken)
 
 	s.provider.SetTokenLifetime(keycloak.ProgramClient, shortLifetime)
 	brief := s.provider.AccessToken("ann")
-	s.provider.SetTokenLifetime(keycloak.ProgramClient, time.Hour)
 	s.mustGet("v1/session", bearer(brief), http.StatusOK)
+	s.provider.SetTokenLifetime(keycloak.ProgramClient, time.Hour)
 	s.awaitStatus("v1/session", bearer(brief), http.StatusUnauthorized)
 	s.mustRejectToken(brief)
 
