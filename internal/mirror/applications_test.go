@@ -24,7 +24,7 @@ import (
 
 // These tests write an ACL as "allow USER OPERATIONS TYPE NAME". The cluster has no name.
 
-// The ACLs that docs/security.md lists for a copier with --acls, and for a planned promotion.
+// The ACLs that docs/reference/security.md lists for a copier with --acls, and for a planned promotion.
 var (
 	documentedOnSource = []string{
 		"allow copier read,describeconfigs topic *",

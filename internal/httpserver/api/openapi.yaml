@@ -12,7 +12,7 @@ info:
     Unknown parameters and body fields are errors. Responses may gain fields. Null means that a
     value is unknown, unless stated otherwise. Integers have up to 64 bits, and producer IDs can
     exceed 2^53.
-security: [{}, {basic: []}]
+security: [{}, {basic: []}, {bearer: []}]
 
 paths:
   /v1/openapi.yaml:
@@ -694,7 +694,8 @@ paths:
 
 components:
   securitySchemes:
-    basic: {type: http, scheme: basic, description: With `--http-auth`.}
+    basic: {type: http, scheme: basic, description: The password of a local user.}
+    bearer: {type: http, scheme: bearer, bearerFormat: JWT, description: A token that a Kafka listener accepts.}
 
   parameters:
     offset: {name: offset, in: query, description: Items to skip., schema: {type: integer, format: int32, minimum: 0, default: 0}}
