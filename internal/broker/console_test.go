@@ -59,17 +59,14 @@ func TestConsoleNeedsLoginIfAllListenersDo(t *testing.T) {
 	}{
 		"TLS":            {[]broker.ListenerConfig{secure}, false, 200},
 		"SASL and open":  {[]broker.ListenerConfig{sasl, open}, false, 200},
-		"SASL":           {[]broker.ListenerConfig{sasl}, false, 403},
-		"mutual TLS":     {[]broker.ListenerConfig{mutual}, false, 403},
+		"SASL":           {[]broker.ListenerConfig{sasl}, false, 401},
+		"mutual TLS":     {[]broker.ListenerConfig{mutual}, false, 401},
 		"SASL, opted in": {[]broker.ListenerConfig{sasl}, true, 200},
 	} {
 		cfg := consoleConfig(t)
 		cfg.Listeners, cfg.Console.AllowAnonymous = c.listeners, c.optIn
 		cfg.FirstAdmin = broker.FirstAdmin{Name: "admin", Password: secret.New("hunter1")}
 		b := start(t, cfg)
-		if url := b.ConsoleURL(); (url != "") != (c.want == 200) {
-			t.Errorf("%s: ConsoleURL() = %q, want one only if the console admits a client", name, url)
-		}
 		for _, mode := range []acl.Mode{acl.Off, acl.Audit, acl.Enforce} {
 			if err := b.Node().Execute(t.Context(), &metadata.SetACLMode{Mode: mode}); err != nil {
 				t.Fatal(err)

@@ -101,10 +101,9 @@ func TestHTTPPortWithTLSLoginAndAuditLog(t *testing.T) {
 func TestMetricsAndProfilesWithoutLogin(t *testing.T) {
 	t.Parallel()
 	const prometheus = "X-Prometheus-Scrape-Timeout-Seconds"
-	for enforced, profiles := range map[bool]int{false: 200, true: 403} {
+	for enforced, allowed := range map[bool]int{false: 200, true: 403} {
 		cfg := testConfig(t)
 		if cfg.Pprof, cfg.Console.Hosts = true, []string{"alias.example"}; enforced {
-			cfg.Listeners = []broker.ListenerConfig{{Name: broker.DefaultListener, SASL: []string{"PLAIN"}}}
 			cfg.FirstAdmin = broker.FirstAdmin{Name: "admin", Password: secret.New("hunter1")}
 		}
 		b := start(t, cfg)
@@ -117,14 +116,14 @@ func TestMetricsAndProfilesWithoutLogin(t *testing.T) {
 			{"foreign.example", "/debug/pprof/cmdline", nil, 403},
 			{"foreign.example", "/metrics", http.Header{prometheus: {"10"}, "Accept-Encoding": {"gzip, deflate"}}, 403},
 			{"foreign.example", "/metrics", http.Header{prometheus: {"10"}, "Range": {"bytes=0-"}}, 403},
-			{"foreign.example", "/metrics", http.Header{prometheus: {"10"}}, 200},
+			{"foreign.example", "/metrics", http.Header{prometheus: {"10"}}, allowed},
 			{"foreign.example", "/livez", nil, 200},
-			{"alias.example:1", "/metrics", nil, 200},
-			{"host.docker.internal", "/metrics", nil, 200},
-			{"oncemq:9644", "/metrics", nil, 200},
-			{"oncemq.default.svc.cluster.local.", "/metrics", nil, 200},
-			{"192.0.2.1:9644", "/metrics", nil, 200},
-			{"localhost", "/debug/pprof/cmdline", nil, profiles},
+			{"alias.example:1", "/metrics", nil, allowed},
+			{"host.docker.internal", "/metrics", nil, allowed},
+			{"oncemq:9644", "/metrics", nil, allowed},
+			{"oncemq.default.svc.cluster.local.", "/metrics", nil, allowed},
+			{"192.0.2.1:9644", "/metrics", nil, allowed},
+			{"localhost", "/debug/pprof/cmdline", nil, allowed},
 		} {
 			response, err := http.DefaultClient.Do(&http.Request{
 				URL: &url.URL{Scheme: "http", Host: b.HTTPAddr(), Path: tc.path}, Host: tc.host, Header: tc.header, Close: true,

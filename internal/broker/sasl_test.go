@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -35,6 +36,24 @@ type recordedConn struct {
 
 func (c recordedConn) Read(b []byte) (int, error) { return io.TeeReader(c.Conn, c.received).Read(b) }
 
+// scrapeWith reads /metrics with a metrics token.
+func scrapeWith(t *testing.T, b *broker.Broker, token string) []byte {
+	t.Helper()
+	r, _ := http.NewRequestWithContext(t.Context(), "GET", "http://"+b.HTTPAddr()+"/metrics", nil)
+	r.Header.Set("Authorization", "Bearer "+token)
+	response, err := http.DefaultClient.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+
+	metrics, err := io.ReadAll(response.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return metrics
+}
+
 func TestSecretsAppearInNoLogMetricOrResponse(t *testing.T) {
 	const password, wrong = "planted-password", "planted-mistake"
 	var logs, responses bytes.Buffer
@@ -45,6 +64,7 @@ func TestSecretsAppearInNoLogMetricOrResponse(t *testing.T) {
 	listener.TLS.Cert, listener.TLS.Key = ca.Server("127.0.0.1").Write(t.TempDir(), "broker")
 	cfg.Listeners, cfg.FirstAdmin = []broker.ListenerConfig{listener}, broker.FirstAdmin{Name: "admin", Password: secret.New(password)}
 	cfg.Logger = slog.New(slog.NewTextHandler(&logs, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	cfg.MetricsToken = secret.New(password)
 	b := start(t, cfg)
 	connect := func() *kafkatest.Client {
 		conn, err := tls.Dial("tcp", b.Addr(), ca.ClientConfig())
@@ -80,7 +100,7 @@ func TestSecretsAppearInNoLogMetricOrResponse(t *testing.T) {
 			t.Errorf("%s: a wrong message was not rejected", attempt[0])
 		}
 	}
-	_, metrics := httpGet(t, b, "/metrics")
+	metrics := scrapeWith(t, b, password)
 	secrets := [][]byte{[]byte(password), []byte(wrong), []byte(token[strings.LastIndex(token, ".")+1:]), upsert.Upsertions[0].SaltedPassword}
 	for _, user := range b.Node().Topics().Users().All() {
 		for _, c := range user.Credentials {

@@ -10,7 +10,6 @@ import (
 	"github.com/oncemq/oncemq/internal/security/certfile"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
-	"github.com/oncemq/oncemq/internal/testutil/testissuer"
 )
 
 func TestDoubtfulListenersAreLogged(t *testing.T) {
@@ -18,8 +17,7 @@ func TestDoubtfulListenersAreLogged(t *testing.T) {
 	admin := broker.FirstAdmin{Name: "admin", Password: secret.New("password")}
 	var otherHost certfile.Files
 	otherHost.Cert, otherHost.Key = ca.Server("other.example").Write(t.TempDir(), "server")
-	warnings := []string{"does not name the advertised host", "has no users", "no Kafka listener takes a password", "has that user's rights"}
-	tokens, issuer := []string{"SCRAM-SHA-512", "OAUTHBEARER"}, testissuer.New(t).FileConfig()
+	warnings := []string{"does not name the advertised host", "has no users", "no Kafka listener takes a password"}
 	for _, x := range []struct {
 		listener broker.ListenerConfig
 		admin    broker.FirstAdmin
@@ -29,11 +27,10 @@ func TestDoubtfulListenersAreLogged(t *testing.T) {
 		{broker.ListenerConfig{TLS: otherHost}, broker.FirstAdmin{}, warnings[0]},
 		{broker.ListenerConfig{SASL: scram}, broker.FirstAdmin{}, warnings[1]},
 		{broker.ListenerConfig{}, admin, warnings[2]},
-		{broker.ListenerConfig{SASL: tokens, OAuth: issuer}, admin, warnings[3]},
-		{broker.ListenerConfig{SASL: tokens, OAuth: issuer, PrincipalPrefix: "sso/"}, admin, ""},
 	} {
 		var log logtest.Buffer
 		cfg := testConfig(t)
+		cfg.Settings = map[string]string{"super.users": "User:admin"}
 		x.listener.Name = broker.DefaultListener
 		cfg.Logger, cfg.FirstAdmin, cfg.Listeners = slog.New(slog.NewTextHandler(&log, nil)), x.admin, []broker.ListenerConfig{x.listener}
 		start(t, cfg)

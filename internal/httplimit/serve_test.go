@@ -2,6 +2,7 @@ package httplimit_test
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"io"
 	"log/slog"
@@ -16,18 +17,30 @@ import (
 
 	"github.com/oncemq/oncemq/internal/httplimit"
 	"github.com/oncemq/oncemq/internal/httpserver"
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 // consoleTimeout is the time that the console allows for a response.
 const consoleTimeout = 30 * time.Second
 
+type withoutACLs struct{ httpserver.Accounts }
+
+func (withoutACLs) AuthorizeCluster(context.Context, *request.Session, string, acl.Operation) error {
+	return nil
+}
+
 func withServer(t *testing.T, check func(p *memnet.Listener)) {
 	synctest.Test(t, func(t *testing.T) {
 		p := memnet.NewListener()
-		console := &httpserver.Console{Access: httpserver.Access{AllowAnonymous: true}}
-		console.Open(httpserver.ConsoleNode{Page: http.NotFoundHandler(), API: http.HandlerFunc(longPoll)})
-		server := httplimit.Serve(p, console.Mount(httpserver.Handler(func() error { return nil }, httpserver.NewMetrics("1.2.3", "abc"), true), time.Now),
+		gate := &httpserver.Gate{
+			Access:     httpserver.Access{Console: httpserver.Anywhere, Metrics: httpserver.Anywhere},
+			Operations: httpserver.Handler(func() error { return nil }, httpserver.NewMetrics("1.2.3", "abc"), true),
+			Now:        time.Now,
+		}
+		gate.Open(httpserver.Node{Accounts: withoutACLs{}, Page: http.NotFoundHandler(), API: http.HandlerFunc(longPoll)})
+		server := httplimit.Serve(p, gate,
 			httplimit.Options{Connections: httplimit.ConnectionsMin, Log: slog.New(slog.DiscardHandler), Now: time.Now})
 		check(p)
 		if err := server.Close(); err != nil {

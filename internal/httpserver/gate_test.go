@@ -224,9 +224,11 @@ func TestMetricsNeedWhatTheNodeNeeds(t *testing.T) {
 func TestOnlyProgramsWithASafeConnectionAreAskedForAPassword(t *testing.T) {
 	browser := requestFrom("127.0.0.1:1", "GET", "/v1/topics")
 	browser.Header.Set("Sec-Fetch-Dest", "empty")
+	plainBrowser := requestFrom("127.0.0.1:1", "GET", "/v1/topics") // without a secure context
+	plainBrowser.Header.Set("Referer", "http://node/")
 
 	for r, want := range map[*http.Request]bool{
-		requestFrom("127.0.0.1:1", "GET", "/v1/topics"): true, requestFrom("192.0.2.1:1", "GET", "/metrics"): false, browser: false,
+		requestFrom("127.0.0.1:1", "GET", "/v1/topics"): true, requestFrom("192.0.2.1:1", "GET", "/metrics"): false, browser: false, plainBrowser: false,
 	} {
 		w := respond(mountedWithLogin(t, Access{}), r)
 		if challenges := strings.Join(w.Header().Values("WWW-Authenticate"), ", "); w.Code != 401 || strings.Contains(challenges, "Basic") != want {

@@ -34,7 +34,8 @@ func (no *refusal) write(w http.ResponseWriter, r *http.Request, asJSON bool) {
 	case http.StatusUnauthorized:
 		// A browser would ask for the password itself, and keep it until it is closed. A program that
 		// has yet to send its password would do so in the clear.
-		if r.Header.Get("Sec-Fetch-Dest") == "" && isConfidential(r) {
+		isBrowser := r.Header.Get("Sec-Fetch-Dest") != "" || r.Referer() != ""
+		if !isBrowser && isConfidential(r) {
 			w.Header().Add("WWW-Authenticate", `Basic realm="oncemq", charset="UTF-8"`)
 		}
 		w.Header().Add("WWW-Authenticate", `Bearer realm="oncemq"`)

@@ -86,7 +86,8 @@ func (c *Config) environment(all []string) (layer, error) {
 
 // protectingFlags are the flags without which a broker starts, but is less protected.
 var protectingFlags = []string{
-	"audit-log", "cluster-secret-file", "http-auth", "http-tls-cert", "no-console", "oauth-ca", "sasl", "tls-cert", "tls-client-ca",
+	"audit-log", "cluster-secret-file", "http-auth", "http-tls-cert", "metrics-token-file", "no-console", "oauth-ca",
+	"oauth-groups-claim", "sasl", "tls-cert", "tls-client-ca",
 }
 
 // checkEmptyVariables rejects an empty variable for one of protectingFlags, unless another source

@@ -31,7 +31,7 @@ func TestImageAddressesAreOnlyDefaults(t *testing.T) {
 		{name: "advertised beside a secured listener", variables: "ONCEMQ_ADVERTISE=a:9092", file: secured, wantErr: "applies only to --listen"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			setImageEnvironment(t, "ONCEMQ_ALLOW_ANONYMOUS=true "+c.variables)
+			setImageEnvironment(t, "ONCEMQ_ALLOW_ANONYMOUS=true ONCEMQ_BROKER_SUPER_USERS=User:a "+c.variables)
 			createFile(t, "config"+c.extension, c.file)
 			out, _, err := checkConfig(t, "--config", "config"+c.extension)
 			var got []string

@@ -32,6 +32,8 @@ func TestServeChecksListeners(t *testing.T) {
 		"--listen localhost:1 --sasl PLAIN":                  "",
 		"--listener a.listen=:1 --listener b.listen=:2":      "",
 		"--listen localhost:1,:2 --sasl PLAIN":               "--sasl: PLAIN would send passwords over the network unencrypted",
+		"--principal-local-users admin":                      "has no effect unless the listener's clients log in with tokens",
+		"--oauth-groups-claim groups":                        "has no effect unless sasl includes OAUTHBEARER",
 		"--sasl GSSAPI":                                      `--sasl: unsupported SASL mechanism "GSSAPI"`,
 		"--sasl=":                                            "--sasl: at least one mechanism is required",
 		"--tls-client-ca=" + tls:                             "--tls-client-ca: empty file name",
@@ -51,7 +53,7 @@ func TestServeChecksListeners(t *testing.T) {
 		"--listen :1 --advertise h:1 --listener a.listen=:2 --listener a.advertise=h:1": "listener default advertises h:1 too",
 	} {
 		root := rootCommand(nil)
-		root.SetArgs(append([]string{"serve", "--check-config", "--allow-anonymous"}, strings.Fields(arguments)...))
+		root.SetArgs(append([]string{"serve", "--check-config", "--allow-anonymous", "--set=super.users=User:a"}, strings.Fields(arguments)...))
 		root.SetOut(new(bytes.Buffer))
 		err := root.ExecuteContext(t.Context())
 		if (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || exitCode(err) != exitUsage) {

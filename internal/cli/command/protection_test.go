@@ -83,9 +83,14 @@ func TestProtectionFlags(t *testing.T) {
 		"--http-auth --http-hosts a.example":                              "--http-hosts: has no effect",
 		"--http-allow-anonymous --http-hosts a.example:80":                "--http-hosts: invalid host name",
 		"--http-allow-anonymous --http-hosts *":                           "--http-hosts: invalid host name",
+		"--initial-acl-mode on":                                           "--initial-acl-mode: invalid value",
+		"--metrics-token-file key":                                        "",
+		"--metrics-token-file=":                                           "--metrics-token-file: empty file name",
+		"--oidc-client-id console":                                        "none has OAUTHBEARER",
+		"--oidc-client-secret-file key":                                   "--oidc-client-id: a value is required",
 		"--audit-log=":                                                    "--audit-log: empty file name",
 	} {
-		code, output := runCaptured(t, strings.Fields("serve --check-config "+flags)...)
+		code, output := runCaptured(t, strings.Fields("serve --check-config --set super.users=User:a "+flags)...)
 		if want == "" && code != 0 || want != "" && (code != exitUsage || !strings.Contains(output, want)) {
 			t.Errorf("%s: exit code %d with %.300q, want %q", flags, code, output, want)
 		}
@@ -95,7 +100,7 @@ func TestProtectionFlags(t *testing.T) {
 // A variable that has lost its value must not start a broker without the protection.
 func TestEmptyVariableDoesNotTurnProtectionOff(t *testing.T) {
 	for _, key := range strings.Fields("SASL TLS_CERT TLS_CLIENT_CA OAUTH_CA LISTENER_A_SASL LISTENER_A_TLS_CLIENT_CA " +
-		"CLUSTER_SECRET_FILE HTTP_TLS_CERT HTTP_AUTH NO_CONSOLE AUDIT_LOG") {
+		"CLUSTER_SECRET_FILE HTTP_TLS_CERT HTTP_AUTH NO_CONSOLE AUDIT_LOG METRICS_TOKEN_FILE OAUTH_GROUPS_CLAIM") {
 		t.Run(key, func(t *testing.T) {
 			t.Setenv("ONCEMQ_"+key, "")
 			if code, output := runCaptured(t, "serve", "--check-config"); code != exitUsage || !strings.Contains(output, "ONCEMQ_"+key+": empty value") {
@@ -105,7 +110,7 @@ func TestEmptyVariableDoesNotTurnProtectionOff(t *testing.T) {
 	}
 	t.Setenv("ONCEMQ_SASL", "")
 	t.Setenv("ONCEMQ_RACK", "")
-	if code, output := runCaptured(t, "serve", "--check-config", "--sasl", "PLAIN"); code != 0 {
+	if code, output := runCaptured(t, "serve", "--check-config", "--sasl", "PLAIN", "--initial-acl-mode", "off"); code != 0 {
 		t.Errorf("with --sasl: exit code %d with %.300q, want 0", code, output)
 	}
 }

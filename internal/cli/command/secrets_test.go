@@ -174,7 +174,7 @@ func (t secretTest) checkBrokerSettings(serve *cobra.Command) {
 func (t secretTest) checkJWKS(serve *cobra.Command) {
 	for _, location := range certainURLs {
 		t.run(serve, "--listener=a.oauth-jwks="+location, "--listener=a.oauth-jwks=other")
-		out := t.run(serve, "--sasl=OAUTHBEARER", "--oauth-issuer=i", "--oauth-audience=a", "--oauth-jwks=other", "--oauth-jwks="+location)
+		out := t.run(serve, "--initial-acl-mode=off", "--sasl=OAUTHBEARER", "--oauth-issuer=i", "--oauth-audience=a", "--oauth-jwks=other", "--oauth-jwks="+location)
 		if !strings.Contains(out, "JWKS") && !strings.Contains(out, "oauth-jwks = ") {
 			t.Errorf("%s was not checked: %s", location, out)
 		}
