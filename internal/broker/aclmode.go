@@ -43,13 +43,6 @@ func (c Config) LoginRule() LoginRule {
 
 // reaches returns from where clients reach a Kafka listener without a login, and a port with one.
 func (c Config) reaches() (anonymous, login httpserver.Reach) {
-	reachOf := func(addresses string) httpserver.Reach {
-		if slices.ContainsFunc(SplitList(addresses), IsPublic) {
-			return httpserver.Anywhere
-		}
-		return httpserver.Loopback
-	}
-
 	if c.HTTPAuth && c.HTTP != "" {
 		login = reachOf(c.HTTP)
 	}
@@ -63,14 +56,31 @@ func (c Config) reaches() (anonymous, login httpserver.Reach) {
 	return anonymous, login
 }
 
-// initialACLMode returns the mode for a cluster that has none, or "" to leave it so.
-func (cfg *CoreConfig) initialACLMode(version metadata.Version) acl.Mode {
+func reachOf(addresses string) httpserver.Reach {
+	if slices.ContainsFunc(SplitList(addresses), IsPublic) {
+		return httpserver.Anywhere
+	}
+	return httpserver.Loopback
+}
+
+// passwordsOnly reports whether every login is that of a local user.
+func (c Config) passwordsOnly() bool {
+	return !slices.ContainsFunc(c.Listeners, func(l ListenerConfig) bool {
+		return l.takesTokens() || l.TLS.ClientCA != "" && len(l.SASL) == 0
+	})
+}
+
+// initialACLMode returns the mode for a cluster that has none, or "" to leave it so. before is the
+// metadata before this node has created a user.
+func (cfg *CoreConfig) initialACLMode(before *metadata.View) acl.Mode {
+	hadNoLogins := cfg.PasswordsOnly && before.Users() == nil
+
 	switch {
 	case cfg.InitialACLMode != "":
 		return cfg.InitialACLMode
 	case cfg.Node.Settings.Authorizer:
 		return acl.Enforce
-	case cfg.LoginRule != NoLogins && version < metadata.Version6:
+	case cfg.LoginRule != NoLogins && before.Version() < metadata.Version6 && !hadNoLogins:
 		// Below that version, clients may have been logging in without ACLs all along. Every node
 		// starts before its cluster is finalized, so such a cluster reaches the version with a mode.
 		return acl.Audit
@@ -104,12 +114,13 @@ func (cfg *CoreConfig) prepareAccess(ctx context.Context, env node.Env, n *node.
 			return err
 		}
 	}
+
+	mode := cfg.initialACLMode(n.Topics())
 	if err := cfg.FirstAdmin.create(ctx, env, n); err != nil {
 		return err
 	}
 
 	v, view := cfg.Node.Settings, n.Topics()
-	mode := cfg.initialACLMode(view.Version())
 	if mode == acl.Enforce && !view.HasACLMode() && len(superUsers(v)) == 0 && view.FirstAdmin() == "" {
 		return ErrNoSuperUser
 	}

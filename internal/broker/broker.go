@@ -150,6 +150,7 @@ func (b *Broker) open(ctx context.Context) error {
 		Audit:            record,
 		FirstAdmin:       cfg.FirstAdmin,
 		LoginRule:        cfg.LoginRule(),
+		PasswordsOnly:    cfg.passwordsOnly(),
 		InitialACLMode:   cfg.InitialACLMode,
 		ConsoleSessions:  b.consoleSessions(),
 		Logins:           slices.ContainsFunc(cfg.Listeners, ListenerConfig.hasLogin),

@@ -57,6 +57,8 @@ type CoreConfig struct {
 	// LoginRule and InitialACLMode, which may be empty, decide the ACL mode of a cluster without one.
 	LoginRule      LoginRule
 	InitialACLMode acl.Mode
+	// PasswordsOnly means that no client logs in with a token or a certificate.
+	PasswordsOnly bool
 	// ConsoleSessions, if set, serves peercall.ConsoleSession.
 	ConsoleSessions leadercall.Method
 	// Logins says that a listener has TLS or SASL, whose pending connections share ConnectionsMax.

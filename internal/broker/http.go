@@ -98,21 +98,40 @@ func (b *Broker) httpAccess() (access httpserver.Access, err error) {
 		access.Console, access.Metrics = min(anonymous, httpserver.Loopback), anonymous
 	}
 
-	logins := httpserver.LoginConfig{Log: b.cfg.Logger, Now: time.Now, Random: rand.Reader}
+	access.Login, err = b.newLogin()
+	return access, err
+}
+
+// newLogin returns the logins of the HTTP port. Unless the operator has asked for logins there, the port
+// takes a password or a token only if that would also get its clients into a Kafka listener.
+func (b *Broker) newLogin() (*httpserver.Login, error) {
+	signOn, err := b.cfg.NewSignOn()
+	if err != nil {
+		return nil, err
+	}
+	logins := httpserver.LoginConfig{NoPasswords: !b.cfg.HTTPAuth, Log: b.cfg.Logger, Now: time.Now, Random: rand.Reader}
+	if signOn != nil {
+		logins.SignOn = signOn
+	}
+
+	// Without TLS, only loopback clients can log in.
+	clients := httpserver.Loopback
+	if b.cfg.HTTPTLS.Cert != "" {
+		clients = reachOf(b.cfg.HTTP)
+	}
+
 	for _, l := range b.kafka {
-		if l.config.takesTokens() {
+		usable := l.config.TLS.ClientCA == "" && reachOf(l.config.Listen) >= clients
+		if l.config.takesPasswords() && usable {
+			logins.NoPasswords = false
+		}
+		if l.config.takesTokens() && (usable || b.cfg.HTTPAuth || signOn != nil) {
 			logins.Issuers = append(logins.Issuers, sasl.Options{
 				Tokens: l.served.Tokens, PrincipalPrefix: l.config.PrincipalPrefix, LocalUsers: l.config.LocalUsers,
 			})
 		}
 	}
-
-	signOn, err := b.cfg.NewSignOn()
-	if signOn != nil {
-		logins.SignOn = signOn
-	}
-	access.Login = httpserver.NewLogin(logins)
-	return access, err
+	return httpserver.NewLogin(logins), nil
 }
 
 // consoleSessions returns CoreConfig.ConsoleSessions.

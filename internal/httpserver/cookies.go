@@ -89,6 +89,9 @@ func (l *Login) startSession(w http.ResponseWriter, r *http.Request, accounts Ac
 		return undecided
 	}
 
+	// A later logout would leave a copy of the replaced cookie valid. A silent home must not prevent a login.
+	_, _ = l.askHome(r.Context(), r, accounts, true)
+
 	cookie := fmt.Sprintf("%d.%s", accounts.NodeID(), random)
 	l.sessions.add(sha256.Sum256([]byte(cookie)), user, renew, renewAt)
 	setCookie(w, r, accounts, sessionCookie, cookie)

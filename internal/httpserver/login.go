@@ -58,6 +58,8 @@ type Accounts interface {
 type LoginConfig struct {
 	// Issuers has the options of each Kafka listener that accepts tokens.
 	Issuers []sasl.Options
+	// NoPasswords means that a password alone would not get a client of this port into a Kafka listener.
+	NoPasswords bool
 	// SignOn, if set, is the console's single sign-on at the first of the Issuers.
 	SignOn Provider
 
@@ -152,6 +154,11 @@ type passwordLogin struct {
 
 // logIn returns the version of the user that has the password.
 func (l *Login) logIn(r *http.Request, accounts Accounts, attempt passwordLogin) (*metadata.User, *refusal) {
+	if l.NoPasswords {
+		return nil, unauthenticated("this port takes no passwords, because its clients could not use a Kafka listener with one alone; " +
+			"start the node with --http-auth")
+	}
+
 	user, err := l.checkPassword(r, accounts, attempt)
 	if err == nil && user == nil { // the node learned of the user only during the check
 		user, err = l.checkPassword(r, accounts, attempt)
@@ -231,7 +238,7 @@ func (l *Login) checkToken(r *http.Request, accounts Accounts, token secret.Valu
 
 	// The listeners of other issuers would wait for keys that they never get.
 	issuers := slices.DeleteFunc(slices.Clone(l.Issuers), func(o sasl.Options) bool { return !o.Tokens.IsIssuerOf(token.Reveal()) })
-	err = &sasl.Failure{Reason: errors.New("the token is no JWT of an issuer that a Kafka listener of this node accepts")}
+	err = &sasl.Failure{Reason: errors.New("the token is no JWT of an issuer that this port accepts")}
 
 	for _, issuer := range issuers {
 		id, err = accounts.CheckToken(ctx, token, issuer)

@@ -72,7 +72,14 @@ func (g *Gate) describeSession(w http.ResponseWriter, r *http.Request, node *Nod
 		return no
 	}
 
-	d := sessionDescription{Groups: []security.Principal{}, Password: g.Login != nil, SingleSignOn: g.Login != nil && g.Login.SignOn != nil}
+	d := sessionDescription{Groups: []security.Principal{}}
+	if g.Login != nil {
+		d.Password = !g.Login.NoPasswords
+		d.SingleSignOn = g.Login.SignOn != nil
+	}
+	if no != nil && !d.Password && !d.SingleSignOn {
+		return forbidden("the console has no way to log in: start the node with --http-auth")
+	}
 	if no == nil {
 		d.Principal = caller.Principal
 		d.Groups = slices.AppendSeq(d.Groups, caller.Groups.All())

@@ -186,7 +186,7 @@ func (r release) checkCredential(name string) error {
 	// That the Secret exists is not enough, since an earlier installation may have left it.
 	if set != nil && !slices.ContainsFunc(set.Spec.Template.Spec.Volumes, mounts) {
 		return fmt.Errorf("the cluster runs without the Secret %s, and adding it would lock out clients or nodes: "+
-			"set allowAnonymous: true to keep an open cluster, or set admin.secretName and clusterSecret.secretName", name)
+			"set allowAnonymous: true, and then follow docs/reference/kubernetes.md#add-security-later", name)
 	}
 	if r.secrets[name] {
 		return nil

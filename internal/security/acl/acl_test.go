@@ -163,6 +163,24 @@ func TestSetMatchesModel(t *testing.T) {
 	})
 }
 
+func TestDeniesGroups(t *testing.T) {
+	member := Client{Principal: "User:a", Groups: "Group:g\n"}
+	for a, want := range map[ACL]bool{
+		{Topic("t"), Literal, "Group:g", "*", Read, Deny}:   true,
+		{Topic("t"), Prefixed, "Group:g", "*", Write, Deny}: true,
+		{Topic("*"), Literal, "Group:g", "*", All, Deny}:    true,
+		{Topic("t"), Literal, "Group:g", "*", Delete, Deny}: false,
+		{Topic("t"), Literal, "Group:g", "*", Read, Allow}:  false,
+		{Topic("t"), Literal, "Group:h", "*", Read, Deny}:   false,
+		{Topic("t"), Literal, "User:a", "*", Read, Deny}:    false,
+		{Group("t"), Literal, "Group:g", "*", Read, Deny}:   false,
+	} {
+		if got := new(Set).With(a).DeniesGroups(member); got != want {
+			t.Errorf("with %v: %t, want %t", a, got, want)
+		}
+	}
+}
+
 func TestNumbersAreKafkas(t *testing.T) {
 	for op := AnyOperation; op <= DescribeTokens; op++ {
 		if want := kmsg.ACLOperation(op).String(); op.String() != want {

@@ -175,6 +175,22 @@ func (s *Set) AllowsAny(c Client, op Operation, t ResourceType) bool {
 	return false
 }
 
+// DeniesGroups reports whether an ACL denies one of a client's user groups to read or write some topic.
+func (s *Set) DeniesGroups(c Client) bool {
+	if s == nil {
+		return false
+	}
+
+	access := Read.bit() | Write.bit() | All.bit()
+	harmless := func(p *patterns) bool { return p.literal.at(c.Address).plus(p.prefixed.at(c.Address)).deny&access == 0 }
+	for group := range c.Groups.All() {
+		if r := s.principals.get(string(group)); r != nil && !r.names[TopicType].each(harmless) {
+			return true
+		}
+	}
+	return false
+}
+
 // Predecessors returns the principals whose producer IDs a client may use. The client needs
 // CreateTokens on their user resource, which in Kafka is the right to act on their behalf. The ACL
 // must name both principals, because the owner of a producer ID is known only by its hash.

@@ -58,7 +58,6 @@ func NewSignOn(cfg Config, client Client) (*SignOn, error) {
 	if err != nil {
 		return nil, err
 	}
-	httpClient.Timeout = SignOnTimeout // go-oidc fetches keys without the caller's deadline
 	httpClient.Transport = boundedTransport{httpClient.Transport}
 	return &SignOn{config: cfg, client: client, http: httpClient}, nil
 }
@@ -119,6 +118,12 @@ func (s *SignOn) obtain(ctx context.Context, request func(context.Context, *oaut
 	if err != nil {
 		return Grant{}, "", err
 	}
+
+	// The keys come first, because a failure to get them must not use up a code or a refresh token.
+	verifier, err := s.newVerifier(ctx, provider)
+	if err != nil {
+		return Grant{}, "", fmt.Errorf("%w: read its keys: %s", ErrUnavailable, loglimit.Text(err.Error()))
+	}
 	tokens, err := request(ctx, config)
 	if err != nil {
 		return Grant{}, "", tokenError(err)
@@ -131,7 +136,7 @@ func (s *SignOn) obtain(ctx context.Context, request func(context.Context, *oaut
 	if len(raw) > TokenBytesMax || len(tokens.RefreshToken) > TokenBytesMax {
 		return Grant{}, "", ErrTooLarge
 	}
-	idToken, err := provider.VerifierContext(ctx, &oidc.Config{ClientID: s.client.ID, Now: s.config.Now}).Verify(ctx, raw)
+	idToken, err := verifier.Verify(ctx, raw)
 	if err != nil {
 		return Grant{}, "", fmt.Errorf("verify the ID token: %s", loglimit.Text(err.Error()))
 	}
@@ -142,6 +147,35 @@ func (s *SignOn) obtain(ctx context.Context, request func(context.Context, *oaut
 	}
 	identity, err := s.config.identity(claims, idToken.Expiry)
 	return Grant{Identity: identity, RefreshToken: secret.New(tokens.RefreshToken)}, idToken.Nonce, err
+}
+
+// newVerifier returns a verifier of ID tokens with the provider's current keys.
+func (s *SignOn) newVerifier(ctx context.Context, provider *oidc.Provider) (*oidc.IDTokenVerifier, error) {
+	var published struct {
+		JWKS string `json:"jwks_uri"`
+	}
+	if err := provider.Claims(&published); err != nil {
+		return nil, err
+	}
+	body, err := get(ctx, s.http, published.JWKS)
+	if err != nil {
+		return nil, err
+	}
+	defer body.Close()
+	keys, _, err := readKeySet(body)
+	if err != nil {
+		return nil, err
+	}
+
+	var set oidc.StaticKeySet
+	for _, key := range keys {
+		set.PublicKeys = append(set.PublicKeys, key.Key)
+	}
+	config := &oidc.Config{ClientID: s.client.ID, Now: s.config.Now}
+	for _, algorithm := range algorithms {
+		config.SupportedSigningAlgs = append(config.SupportedSigningAlgs, string(algorithm))
+	}
+	return oidc.NewVerifier(s.config.Issuer, &set, config), nil
 }
 
 // tokenError describes a failed request for tokens without the response's body, which may have any

@@ -77,7 +77,11 @@ func (e *configEdit) requireCopyOwnerWrites(h *Handler, guard *request.Guard, to
 // requireWrite rejects the change of a config unless the client may write the topic, if there is one.
 func (e *configEdit) requireWrite(guard *request.Guard, name, topic string) {
 	switch owner := guard.AsOwner(); {
-	case topic == "" || e.code != errcode.None || owner.Authorize(acl.Write, acl.Topic(topic)):
+	case e.code != errcode.None:
+	case !guard.MayOwn():
+		e.reject(errcode.TopicAuthorizationFailed, fmt.Errorf("not authorized: %s needs a user whose groups are denied no topic, "+
+			"because dead letters are written without the ACLs of its groups", name))
+	case topic == "" || owner.Authorize(acl.Write, acl.Topic(topic)):
 	case owner.Unconfirmed:
 		e.reject(errcode.RequestTimedOut, errors.New(msgUnconfirmed))
 	case guard.Allows(acl.Write, acl.Topic(topic)):
@@ -97,7 +101,8 @@ func (e *configEdit) takesOver(h *Handler, guard *request.Guard, name, topic str
 	}
 
 	owner, owned := h.OwnerGuard(guard.Ctx, e.view.GroupSettings(e.target.group), name)
-	return owned && !owner.Allows(acl.Write, acl.Topic(topic)) && guard.AsOwner().Allows(acl.Write, acl.Topic(topic))
+	return owned && !owner.Allows(acl.Write, acl.Topic(topic)) &&
+		guard.MayOwn() && guard.AsOwner().Allows(acl.Write, acl.Topic(topic))
 }
 
 // setOwner makes the client the owner of a config that the change sets, unless it needs no ACLs.

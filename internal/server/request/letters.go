@@ -45,6 +45,10 @@ func (g *Guard) AsOwner() *Guard {
 	return &owner
 }
 
+// MayOwn reports whether g's client may become an owner. One whose user group is denied a topic may not,
+// because AsOwner would lack that denial, and its share group may read any topic later.
+func (g *Guard) MayOwn() bool { return g.Unrestricted() || !g.View.ACLs().DeniesGroups(g.Client()) }
+
 // OwnerGuard returns a guard for the owner of one of a group's stored settings, if that has an owner.
 func (e *Env) OwnerGuard(ctx context.Context, stored metadata.Settings, setting string) (_ Guard, owned bool) {
 	owner, owned := Owner(stored, setting)

@@ -25,10 +25,11 @@ monitoring.tokenSecretName.
 {{/*
 Rejects an upgrade that would add a generated password or cluster secret to a running cluster. The
 Job of secrets.yaml decides the same, also where lookup finds nothing. This check only lets Helm
-print the reason.
+print the reason. It also rejects an upgrade that would take a generated one away.
 */}}
 {{- define "oncemq.checkRunningCluster" -}}
-{{- $generated := (include "oncemq.security" . | fromYaml).generated -}}
+{{- $security := include "oncemq.security" . | fromYaml -}}
+{{- $generated := $security.generated -}}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "oncemq.name" .) -}}
   {{- $mounted := list -}}
   {{- range dig "spec" "template" "spec" "volumes" list . -}}
@@ -36,7 +37,13 @@ print the reason.
   {{- end -}}
   {{- range omit $generated "metrics" -}}
     {{- if not (has . $mounted) -}}
-      {{- fail (printf "the cluster runs without the Secret %s, and adding it would lock out clients or nodes: set allowAnonymous: true to keep an open cluster, or set admin.secretName and clusterSecret.secretName" .) -}}
+      {{- fail (printf "the cluster runs without the Secret %s, and adding it would lock out clients or nodes: set allowAnonymous: true, and then follow docs/reference/kubernetes.md#add-security-later" .) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- range list "admin" "cluster" -}}
+    {{- $secret := printf "%s-%s" (include "oncemq.name" $) . -}}
+    {{- if and (has $secret $mounted) (not (get $security .)) -}}
+      {{- fail (printf "the cluster uses the Secret %s, and allowAnonymous would remove it: name it in admin.secretName or clusterSecret.secretName" $secret) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}
