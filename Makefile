@@ -199,7 +199,7 @@ soak-machines:
 	$(SOAK_TEST) -timeout 3h -v ./test/machines
 
 # The end-to-end tests that build earlier releases.
-RELEASE_TESTS := TestRollbackAndUpgrade|TestDefaultsOfFifthRelease
+RELEASE_TESTS := TestRollbackAndUpgrade|TestDefaultsOfFifthRelease|TestUpgradeOfSecuredCluster
 
 # Rolls a cluster from the last release and back under load. Needs the git history.
 soak-upgrade: tools
