@@ -147,7 +147,7 @@ func TestSignOnRejectsInvalidResponses(t *testing.T) {
 		"large response":      {func(p *provider) { p.discovery["note"] = strings.Repeat("x", 1<<20) }, "too large", true},
 		"http login page":     {func(p *provider) { p.discovery["authorization_endpoint"] = plain.URL }, "https://", false},
 		"http token endpoint": {func(p *provider) { p.discovery["token_endpoint"] = plain.URL }, "https://", true},
-		"http key set":        {func(p *provider) { p.discovery["jwks_uri"] = plain.URL }, "verify the ID token", false},
+		"http key set":        {func(p *provider) { p.discovery["jwks_uri"] = plain.URL }, "https://", true},
 	} {
 		p := startProvider(t)
 		c.change(p)
@@ -158,5 +158,15 @@ func TestSignOnRejectsInvalidResponses(t *testing.T) {
 	}
 	if n := unencrypted.Load(); n > 0 {
 		t.Errorf("%d requests without TLS, want none", n)
+	}
+}
+
+// A provider may accept a refresh token only once, so a renewal that cannot succeed must not send it.
+func TestUnreadableKeysDoNotUseUpRefreshToken(t *testing.T) {
+	p := startProvider(t)
+	p.discovery["jwks_uri"] = p.config.Issuer + "/no-keys"
+	_, err := p.signOn(t, "s").Renew(t.Context(), secret.New("r"))
+	if !errors.Is(err, oauth.ErrUnavailable) || len(p.tokenRequests) > 0 {
+		t.Errorf("error = %v after %d token requests, want %v after none", err, len(p.tokenRequests), oauth.ErrUnavailable)
 	}
 }
