@@ -238,7 +238,7 @@ func (l *Login) checkToken(r *http.Request, accounts Accounts, token secret.Valu
 
 	// The listeners of other issuers would wait for keys that they never get.
 	issuers := slices.DeleteFunc(slices.Clone(l.Issuers), func(o sasl.Options) bool { return !o.Tokens.IsIssuerOf(token.Reveal()) })
-	err = &sasl.Failure{Reason: errors.New("the token is no JWT of an issuer that this port accepts")}
+	err = &sasl.Failure{Reason: errors.New("the token is neither a JWT of an issuer that this port accepts nor, for /metrics, that of --metrics-token-file")}
 
 	for _, issuer := range issuers {
 		id, err = accounts.CheckToken(ctx, token, issuer)

@@ -58,7 +58,7 @@ func TestPortsBeyondLoopbackNeedALoginOrASecret(t *testing.T) {
 		config(".properties", "advertised.listeners=PLAINTEXT://localhost:1"):   "reaches :9092",
 	} {
 		code, out := runToEnd(t, strings.Fields("serve --check-config --set super.users=User:admin "+flags)...)
-		refused := code == exitUsage && strings.Contains(out, want) && strings.Contains(out, "pass --allow-anonymous")
+		refused := code == exitUsage && strings.Contains(out, want) && strings.Contains(out, "; or, on a trusted network, pass --allow-anonymous")
 		if want == "" && code != 0 || want != "" && !refused {
 			t.Errorf("%s: exit code %d with %.300q, want %q", flags, code, out, want)
 		}

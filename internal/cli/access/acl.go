@@ -33,7 +33,8 @@ func ACLCommand() *cobra.Command {
 
 A request is allowed if an ACL allows it and none denies it. Super users need no ACLs. A principal
 is User:NAME, where NAME is a user, a token's subject or a certificate's subject; 'User:*' is
-everyone. The commands also take a NAME without a colon for User:NAME.`,
+everyone. The commands also take a NAME without a colon for User:NAME. Group:NAME is every token
+with that group in --oauth-groups-claim. For tokens, NAME begins with any --principal-prefix.`,
 	}
 	return cmdutil.WithSubcommands(cmd, aclAllowCommand(), aclDenyCommand(), aclListCommand(), aclDeleteCommand(), aclModeCommand(), aclDenialsCommand())
 }

@@ -103,6 +103,10 @@ func (o denialsOptions) print(env cmdutil.Env, list []adminclient.Denial) error 
 		return err
 	}
 	_, err := fmt.Fprint(env.Out, formatRemedies(list))
+
+	if slices.ContainsFunc(list, func(d adminclient.Denial) bool { return d.Principal == userPrefix+"ANONYMOUS" && len(d.Remedies) > 0 }) {
+		env.Reporter().Printf("warning: an ACL for User:ANONYMOUS applies to every client without a login; give the client a login instead")
+	}
 	return err
 }
 

@@ -45,7 +45,7 @@ func SecretCommand() *cobra.Command {
 			if path == "-" {
 				_, err = fmt.Fprintln(cmd.OutOrStdout(), value.Reveal())
 			} else if err = createPrivateFile(path, value.Reveal()+"\n"); err == nil {
-				_, err = fmt.Fprintf(cmd.OutOrStdout(), "created %s; copy it to every node, and pass it as --cluster-secret-file\n", path)
+				_, err = fmt.Fprintf(cmd.OutOrStdout(), "created %s; copy it to every node, and pass it as either --cluster-secret-file or --metrics-token-file, never both\n", path)
 			}
 			return cmdutil.Failed(err)
 		},

@@ -40,8 +40,8 @@ func (o *serveOptions) checkClosed(cfg *config.Config) error {
 	if len(open) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s\nor, on a trusted network, pass --%s (%s=true, or %[2]s = true at the top of the file)",
-		strings.Join(open, "\n"), allowAnonymousFlag, config.EnvName(allowAnonymousFlag))
+	return fmt.Errorf("%s; or, on a trusted network, pass --%s (%s=true, or %[2]s = true at the top of the file)",
+		strings.Join(open, "; "), allowAnonymousFlag, config.EnvName(allowAnonymousFlag))
 }
 
 // publicAddress returns the first address of a list that may be beyond loopback, or "". Every host

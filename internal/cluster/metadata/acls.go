@@ -89,7 +89,7 @@ func (c *SetACLMode) update(v *View) error {
 		return err
 	}
 	if who := c.Caller; c.Mode == acl.Enforce && who != nil && who.Principal != v.FirstAdmin() && !v.acls.Allowed(*who, acl.Cluster).Has(acl.Alter) {
-		return fmt.Errorf("%w: %.300s is not a super user and may not ALTER the cluster; allow that first, or connect as a super user",
+		return fmt.Errorf("%w: %.300s is not a super user and may not ALTER the cluster; connect as a super user, whom the setting super.users names, or allow that first",
 			ErrLockOut, who.Principal)
 	}
 	v.aclMode = c.Mode
