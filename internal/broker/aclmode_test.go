@@ -54,6 +54,7 @@ func TestInitialACLMode(t *testing.T) {
 		admin      broker.FirstAdmin
 		superUsers string
 		oldCluster bool
+		passwords  bool
 
 		want acl.Mode // empty if the cluster must have none
 		err  error
@@ -70,6 +71,7 @@ func TestInitialACLMode(t *testing.T) {
 		"old without logins":          {oldCluster: true},
 		"old with optional logins":    {oldCluster: true, rule: optional, want: acl.Audit},
 		"old with required logins":    {oldCluster: true, rule: required, want: acl.Audit},
+		"old with its first logins":   {oldCluster: true, rule: required, passwords: true, superUsers: root, want: acl.Enforce},
 		"old with a choice":           {oldCluster: true, rule: required, chosen: acl.Enforce, superUsers: root, want: acl.Enforce},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -82,7 +84,7 @@ func TestInitialACLMode(t *testing.T) {
 					core, err := broker.OpenCore(t.Context(), env, broker.CoreConfig{
 						Node:      node.Config{Dir: "/data", Host: "localhost", Port: 9092, OldestVersion: c.oldCluster},
 						Settings:  map[string]string{"disk.reserve.bytes": "4096", "super.users": c.superUsers},
-						LoginRule: c.rule, InitialACLMode: chosen, FirstAdmin: c.admin,
+						LoginRule: c.rule, InitialACLMode: chosen, FirstAdmin: c.admin, PasswordsOnly: c.passwords,
 					})
 					if err != nil {
 						return "", err

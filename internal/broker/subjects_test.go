@@ -128,11 +128,12 @@ func TestDeadLetterTopicNeedsWriteForUserItself(t *testing.T) {
 	allow("Group:support", acl.Write, acl.Topic("dlq.workers"))
 
 	c := s.logIn(s.connect(), "ann", "support")
+	config := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: "errors.deadletterqueue.topic.name", Value: new("dlq.workers")}
 	configure := func() kmsg.IncrementalAlterConfigsResponseResource {
 		return kafkatest.Ask[*kmsg.IncrementalAlterConfigsResponse](c, &kmsg.IncrementalAlterConfigsRequest{
 			Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
 				ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "workers",
-				Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "errors.deadletterqueue.topic.name", Value: new("dlq.workers")}},
+				Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{config},
 			}},
 		}).Resources[0]
 	}
@@ -143,5 +144,15 @@ func TestDeadLetterTopicNeedsWriteForUserItself(t *testing.T) {
 	allow("User:ann", acl.Write, acl.Topic("dlq.workers"))
 	if r := configure(); r.ErrorCode != 0 {
 		t.Errorf("with WRITE for the user: error %d: %s", r.ErrorCode, *r.ErrorMessage)
+	}
+
+	// An owner has no groups, so it would escape the denial.
+	denial := acl.ACL{Resource: acl.Topic("cards"), Pattern: acl.Literal, Principal: "Group:support", Host: "*", Operation: acl.Read, Permission: acl.Deny}
+	if err := s.broker.Node().Execute(t.Context(), &metadata.CreateACLs{ACLs: []acl.ACL{denial}}); err != nil {
+		t.Fatal(err)
+	}
+	config.Name, config.Value = "errors.deadletterqueue.copy.record.enable", new("true")
+	if r := configure(); r.ErrorCode != kerr.TopicAuthorizationFailed.Code || !strings.Contains(*r.ErrorMessage, "denied no topic") {
+		t.Errorf("with a denial for the user's group: %+v, want a denial that names it", r)
 	}
 }

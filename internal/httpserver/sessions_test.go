@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -153,6 +154,18 @@ func TestSessionEndsAfterEightHoursDespiteUse(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLoginEndsTheSessionThatItReplaces(t *testing.T) {
+	withSessions(t, func(s *sessionTest) {
+		s.logIn()
+		replaced := maps.Clone(s.cookies)
+		s.logIn()
+		s.expectAPI(200, "User:app")
+
+		s.cookies = replaced
+		s.expectAPI(401, "the session has ended")
+	})
 }
 
 func TestSessionLimitEndsOldestSessionOfUserWithMost(t *testing.T) {
