@@ -132,8 +132,7 @@ func (b *secureBroker) stop() (err error) {
 	return err
 }
 
-// prepare creates a user, a topic and a forbidden topic. The principal may write and read the topic
-// and use the consumer group of the same name.
+// prepare creates a user, and then calls prepareTopics.
 func (b *secureBroker) prepare(ctx context.Context, name, principal string) error {
 	for _, mechanism := range []kadm.ScramMechanism{kadm.ScramSha256, kadm.ScramSha512} {
 		users, err := b.admin.AlterUserSCRAMs(ctx, nil, []kadm.UpsertSCRAM{{User: name, Mechanism: mechanism, Iterations: 4096, Password: password}})
@@ -141,6 +140,12 @@ func (b *secureBroker) prepare(ctx context.Context, name, principal string) erro
 			return fmt.Errorf("create user: %w", err)
 		}
 	}
+	return b.prepareTopics(ctx, name, principal)
+}
+
+// prepareTopics creates a topic and a forbidden topic. The principal may write and read the topic and use the
+// consumer group of the same name.
+func (b *secureBroker) prepareTopics(ctx context.Context, name, principal string) error {
 	topics, err := b.admin.CreateTopics(ctx, 1, 1, nil, name, forbidden(name))
 	if err = errors.Join(err, topics.Error()); err != nil {
 		return fmt.Errorf("create topics: %w", err)

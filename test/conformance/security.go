@@ -28,8 +28,8 @@ var secureClients = []string{"franz-go", "sarama", "kcat", "java", "confluent-ka
 // What a client must report, in its error or its log.
 var (
 	loginFailed  = regexp.MustCompile(`(?i)authentication.?(failed|error|exception)|invalid_token|certificate.required|unknown.(ca|certificate authority)`)
-	topicDenied  = regexp.MustCompile(`(?i)topic.?authorization|not authorized to access this topic`)
-	groupDenied  = regexp.MustCompile(`(?i)group.?authorization|not authorized (to access this|for the) group`)
+	topicDenied  = regexp.MustCompile(`(?i)topic.?authorization|not authorized( to access this|: this needs (DESCRIBE|WRITE) on the) topic`)
+	groupDenied  = regexp.MustCompile(`(?i)group.?authorization|not authorized( to access this|: this needs (DESCRIBE|READ) on the) group`)
 	errReconnect = errors.New("reconnects")
 )
 
@@ -134,7 +134,13 @@ func (r *secureRun) run() error {
 	if r.principal = "User:" + r.topic; r.mechanism == mutualTLS {
 		r.principal = "User:CN=" + r.topic
 	}
-	if err := r.broker.prepare(r.ctx, r.topic, r.principal); err != nil {
+
+	// A token may not have the name of a local user.
+	prepare := r.broker.prepare
+	if r.mechanism == oauthBearer {
+		prepare = r.broker.prepareTopics
+	}
+	if err := prepare(r.ctx, r.topic, r.principal); err != nil {
 		return err
 	}
 	file := testcert.WriteFile(r.broker.dir, r.topic+".txt", []byte(strings.Join(r.values, "\n")+"\n"))
