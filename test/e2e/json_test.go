@@ -40,7 +40,7 @@ var unprintedFields = map[string]string{
 	"cluster recover --data": "*",
 	"cluster status":         "partitions[]",
 	"consume":                "decoded_",
-	"group describe":         "members[]",
+	"group describe":         "members[] hidden_topics",
 	"group retry":            "key idempotency_key",
 	"group reset":            "error",
 	"mirror check":           "subject",

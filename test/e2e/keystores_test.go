@@ -58,6 +58,7 @@ func TestTokenWithoutAudienceLogsIn(t *testing.T) {
 	w := startFromProperties(t, `listeners=SASL_PLAINTEXT://127.0.0.1:9093
 sasl.enabled.mechanisms=OAUTHBEARER
 sasl.oauthbearer.allow.unverified.audience=true
+super.users=User:app
 sasl.oauthbearer.expected.issuer=`+testissuer.Name+`
 sasl.oauthbearer.jwks.endpoint.url=file:`+issuer.FileConfig().JWKS)
 	claims := testissuer.Claims("app", time.Now().Add(time.Hour))
