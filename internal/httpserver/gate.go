@@ -196,7 +196,8 @@ func admitAnonymous(r *http.Request, no *refusal) (*request.Session, *refusal) {
 	return request.NewHTTPSession(security.Anonymous, clientOf(r)), nil
 }
 
-// isConfidential reports whether a request's credentials have stayed unreadable on their way.
+// isConfidential reports whether a request has come over TLS or from loopback, so that nobody else has
+// seen its credentials.
 func isConfidential(r *http.Request) bool { return r.TLS != nil || clientOf(r).IsLoopback() }
 
 func needsTLS(r *http.Request) *refusal {

@@ -143,8 +143,8 @@ func (b *secureBroker) prepare(ctx context.Context, name, principal string) erro
 	return b.prepareTopics(ctx, name, principal)
 }
 
-// prepareTopics creates a topic and a forbidden topic. The principal may write and read the topic and use the
-// consumer group of the same name.
+// prepareTopics creates a topic and a forbidden topic. The principal may write and read the topic, and
+// use the consumer group of the same name.
 func (b *secureBroker) prepareTopics(ctx context.Context, name, principal string) error {
 	topics, err := b.admin.CreateTopics(ctx, 1, 1, nil, name, forbidden(name))
 	if err = errors.Join(err, topics.Error()); err != nil {
