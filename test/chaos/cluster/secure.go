@@ -56,6 +56,7 @@ func (c *chaosTest) prepareSecurity(ctx context.Context) ([]string, error) {
 	args := []string{
 		"--tls-cert", pair, "--tls-key", pair, "--sasl", "SCRAM-SHA-256,SCRAM-SHA-512,PLAIN",
 		"--bootstrap-user", adminUser, "--bootstrap-password-file", s.passwordFile,
+		"--http-allow-anonymous", // the disk faults read the metrics
 		"--set", fmt.Sprint("connections.max.reauth.ms=", sessionLifetime.Milliseconds()),
 	}
 	if c.cfg.nodes == 1 {
@@ -72,6 +73,7 @@ func (c *chaosTest) createUsers(ctx context.Context) error {
 	properties := testcert.WriteFile(s.dir, "admin.properties", []byte(strings.Join(s.login(adminUser).Properties(), "\n")))
 	for _, args := range [][]string{
 		{"user", "create", appUser, "--password-file", s.passwordFile},
+		{"acl", "allow", "User:ANONYMOUS", "--operation", "describe", "--cluster"},
 		{"user", "create", outsiderUser, "--password-file", s.passwordFile},
 		{"acl", "allow", "User:" + appUser, "--operation", "create,write,read,alter,delete", "--topic-prefix", "cluster-"},
 		{"acl", "allow", "User:" + appUser, "--operation", "alter", "--cluster"}, // for ElectLeaders and moves
