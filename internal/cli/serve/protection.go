@@ -113,6 +113,11 @@ func (o *serveOptions) loadHTTPLogins(cfg *config.Config) (err error) {
 	return nil
 }
 
+// ports returns the part of the broker's configuration that decides who must log in.
+func (o *serveOptions) ports() broker.Config {
+	return broker.Config{Listen: o.listen, Listeners: o.listeners, HTTP: o.http, HTTPAuth: o.protection.httpAuth}
+}
+
 // checkACLMode also finds a new cluster that would enforce ACLs without a super user. For an existing
 // one, only its metadata can tell.
 func (o *serveOptions) checkACLMode(cfg *config.Config) error {
@@ -121,8 +126,7 @@ func (o *serveOptions) checkACLMode(cfg *config.Config) error {
 		return fmt.Errorf("%s: invalid value %.100q: must be enforce, audit or off", cfg.Source("initial-acl-mode"), mode)
 	}
 
-	ports := broker.Config{Listen: o.listen, Listeners: o.listeners, HTTP: o.http, HTTPAuth: o.protection.httpAuth}
-	enforces := mode == acl.Enforce || mode == "" && ports.LoginRule() == broker.RequiredLogins
+	enforces := mode == acl.Enforce || mode == "" && o.ports().LoginRule() == broker.RequiredLogins
 	if !enforces || o.firstAdmin.Name != "" || len(o.peers.join) > 0 || !bootstrap.IsEmpty(vfs.OS(), o.data) {
 		return nil
 	}

@@ -219,6 +219,9 @@ func (o *serveOptions) run(cmd *cobra.Command, process Process, check, asJSON bo
 	for _, w := range cfg.Warnings() {
 		o.log.logger(cmd.ErrOrStderr()).Warn(w.Message, w.Attrs...)
 	}
+	if check && err == nil {
+		o.warnBeforeStart(o.log.logger(cmd.ErrOrStderr()))
+	}
 
 	switch {
 	case err != nil:
