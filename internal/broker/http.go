@@ -74,9 +74,13 @@ func (b *Broker) serveHTTP(ctx context.Context) (err error) {
 	b.httpSockets, b.httpAddr = l, l.Addr().String()
 
 	// The division of the open file limit leaves half as many files as Kafka connections get.
-	b.http = httplimit.Serve(l, b.withClusterID(b.gate), httplimit.Options{
+	options := httplimit.Options{
 		TLS: secure, Connections: cfg.Files.Connections / 8 * 3, Log: cfg.Logger, Now: time.Now, Panics: cfg.Panics,
-	})
+	}
+	if access.Login != nil && len(access.Login.Issuers) > 0 {
+		options.TokenBytes = oauth.TokenBytesMax
+	}
+	b.http = httplimit.Serve(l, b.withClusterID(b.gate), options)
 	return nil
 }
 

@@ -2,6 +2,7 @@ package broker_test
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,6 +18,11 @@ func TestHTTPTakesNoLessThanAKafkaListener(t *testing.T) {
 	ca, issuer := testcert.NewCA(), testissuer.New(t)
 	clientCA := ca.Write(t.TempDir(), "ca")
 
+	// A port that takes tokens takes them as large as the Kafka port does, beyond its limit for headers.
+	claims := testissuer.Claims("app", time.Now().Add(time.Hour))
+	claims["padding"] = strings.Repeat("x", 23<<10)
+	tokens := map[int]string{200: issuer.Sign(claims), 401: issuer.Token("app", time.Now().Add(time.Hour))}
+
 	for _, c := range []struct {
 		clientCA string
 		httpAuth bool
@@ -31,7 +37,7 @@ func TestHTTPTakesNoLessThanAKafkaListener(t *testing.T) {
 		cfg.FirstAdmin = broker.FirstAdmin{Name: "admin", Password: secret.New("hunter2")}
 		b := start(t, cfg)
 
-		for _, credentials := range []string{"Basic YWRtaW46aHVudGVyMg==", "Bearer " + issuer.Token("app", time.Now().Add(time.Hour))} {
+		for _, credentials := range []string{"Basic YWRtaW46aHVudGVyMg==", "Bearer " + tokens[c.want]} {
 			r, _ := http.NewRequestWithContext(t.Context(), "GET", "http://"+b.HTTPAddr()+"/v1/session", nil)
 			r.Header.Set("Authorization", credentials)
 			r.Close = true

@@ -31,8 +31,10 @@ type Options struct {
 	TLS *tls.Config
 	// Connections, unless 0, lowers the limit on open connections.
 	Connections int
-	Log         *slog.Logger
-	Now         func() time.Time
+	// TokenBytes is added to the limit on a request's header, for a server that takes large tokens.
+	TokenBytes int
+	Log        *slog.Logger
+	Now        func() time.Time
 	// Panics, if set, lets a panic end only its connection.
 	Panics *panics.Guard
 }
@@ -43,8 +45,9 @@ type Options struct {
 func Serve(l net.Listener, handler http.Handler, o Options) *http.Server {
 	limited := newLimitListener(l, o)
 	web := &http.Server{
-		Handler: guardHandler(o.Panics, limited.wrap(handler)), ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytesMax,
-		ErrorLog: slog.NewLogLogger(o.Log.Handler(), slog.LevelWarn), ConnState: limited.noteState, ConnContext: withConn,
+		Handler: guardHandler(o.Panics, limited.wrap(handler)), ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout,
+		MaxHeaderBytes: headerBytesMax + o.TokenBytes,
+		ErrorLog:       slog.NewLogLogger(o.Log.Handler(), slog.LevelWarn), ConnState: limited.noteState, ConnContext: withConn,
 	}
 	web.RegisterOnShutdown(limited.closeCrowds)
 	go func() {
