@@ -70,17 +70,16 @@ func (c Config) passwordsOnly() bool {
 	})
 }
 
-// initialACLMode returns the mode for a cluster that has none, or "" to leave it so. before is the
-// metadata before this node has created a user.
-func (cfg *CoreConfig) initialACLMode(before *metadata.View) acl.Mode {
-	hadNoLogins := cfg.PasswordsOnly && before.Users() == nil
+// initialACLMode returns the mode for a cluster that has none, or "" to leave it so.
+func (cfg *CoreConfig) initialACLMode(view *metadata.View) acl.Mode {
+	hadNoLogins := cfg.PasswordsOnly && view.Users() == nil
 
 	switch {
 	case cfg.InitialACLMode != "":
 		return cfg.InitialACLMode
 	case cfg.Node.Settings.Authorizer:
 		return acl.Enforce
-	case cfg.LoginRule != NoLogins && before.Version() < metadata.Version6 && !hadNoLogins:
+	case cfg.LoginRule != NoLogins && view.Version() < metadata.Version6 && !hadNoLogins:
 		// Below that version, clients may have been logging in without ACLs all along. Every node
 		// starts before its cluster is finalized, so such a cluster reaches the version with a mode.
 		return acl.Audit
@@ -105,26 +104,23 @@ func setInitialACLMode(ctx context.Context, n *node.Node, mode acl.Mode, log *sl
 	return nil
 }
 
-// prepareAccess creates the first admin, gives the cluster its first ACL mode, and warns if clients are
+// prepareAccess gives the cluster its first ACL mode, creates the first admin, and warns if clients are
 // meant to be restricted but are not.
 func (cfg *CoreConfig) prepareAccess(ctx context.Context, env node.Env, n *node.Node) error {
-	// The first admin of a new cluster turns enforcement on, so another choice must precede it.
-	if cfg.InitialACLMode != acl.Enforce {
-		if err := setInitialACLMode(ctx, n, cfg.InitialACLMode, env.Logger); err != nil {
-			return err
-		}
-	}
-
-	mode := cfg.initialACLMode(n.Topics())
-	if err := cfg.FirstAdmin.create(ctx, env, n); err != nil {
-		return err
-	}
-
 	v, view := cfg.Node.Settings, n.Topics()
-	if mode == acl.Enforce && !view.HasACLMode() && len(superUsers(v)) == 0 && view.FirstAdmin() == "" {
+	mode := cfg.initialACLMode(view)
+
+	hasSuperUser := len(superUsers(v)) > 0 || view.FirstAdmin() != "" || cfg.FirstAdmin.Name != "" && view.Users() == nil
+	if mode == acl.Enforce && !view.HasACLMode() && !hasSuperUser {
 		return ErrNoSuperUser
 	}
+
+	// The mode comes first, because it depends on whether the cluster has had users. Another node, or this
+	// one after a crash, would take the first admin for such a user.
 	if err := setInitialACLMode(ctx, n, mode, env.Logger); err != nil {
+		return err
+	}
+	if err := cfg.FirstAdmin.create(ctx, env, n); err != nil {
 		return err
 	}
 

@@ -71,7 +71,7 @@ func TestInitialACLMode(t *testing.T) {
 		"old without logins":          {oldCluster: true},
 		"old with optional logins":    {oldCluster: true, rule: optional, want: acl.Audit},
 		"old with required logins":    {oldCluster: true, rule: required, want: acl.Audit},
-		"old with its first logins":   {oldCluster: true, rule: required, passwords: true, superUsers: root, want: acl.Enforce},
+		"old with its first logins":   {oldCluster: true, rule: required, passwords: true, admin: admin, want: acl.Enforce},
 		"old with a choice":           {oldCluster: true, rule: required, chosen: acl.Enforce, superUsers: root, want: acl.Enforce},
 	} {
 		t.Run(name, func(t *testing.T) {
