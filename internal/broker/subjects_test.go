@@ -138,7 +138,7 @@ func TestDeadLetterTopicNeedsWriteForUserItself(t *testing.T) {
 		}).Resources[0]
 	}
 
-	if r := configure(); r.ErrorCode != kerr.TopicAuthorizationFailed.Code || !strings.Contains(*r.ErrorMessage, "for the user itself") {
+	if r := configure(); r.ErrorCode != kerr.PolicyViolation.Code || !strings.Contains(*r.ErrorMessage, "for the user itself") {
 		t.Errorf("with WRITE for the user's group: %+v, want a denial that names the user itself", r)
 	}
 	allow("User:ann", acl.Write, acl.Topic("dlq.workers"))
@@ -152,7 +152,7 @@ func TestDeadLetterTopicNeedsWriteForUserItself(t *testing.T) {
 		t.Fatal(err)
 	}
 	config.Name, config.Value = "errors.deadletterqueue.copy.record.enable", new("true")
-	if r := configure(); r.ErrorCode != kerr.TopicAuthorizationFailed.Code || !strings.Contains(*r.ErrorMessage, "denied no topic") {
+	if r := configure(); r.ErrorCode != kerr.PolicyViolation.Code || !strings.Contains(*r.ErrorMessage, "denied no topic") {
 		t.Errorf("with a denial for the user's group: %+v, want a denial that names it", r)
 	}
 }

@@ -75,17 +75,18 @@ func (e *configEdit) requireCopyOwnerWrites(h *Handler, guard *request.Guard, to
 }
 
 // requireWrite rejects the change of a config unless the client may write the topic, if there is one.
+// What concerns user groups is a violation of policy, because clients explain a denial as a missing ACL.
 func (e *configEdit) requireWrite(guard *request.Guard, name, topic string) {
 	switch owner := guard.AsOwner(); {
 	case e.code != errcode.None:
 	case !guard.MayOwn():
-		e.reject(errcode.TopicAuthorizationFailed, fmt.Errorf("not authorized: %s needs a user whose groups are denied no topic, "+
+		e.reject(errcode.PolicyViolation, fmt.Errorf("%s needs a user whose groups are denied no topic, "+
 			"because dead letters are written without the ACLs of its groups", name))
 	case topic == "" || owner.Authorize(acl.Write, acl.Topic(topic)):
 	case owner.Unconfirmed:
 		e.reject(errcode.RequestTimedOut, errors.New(msgUnconfirmed))
 	case guard.Allows(acl.Write, acl.Topic(topic)):
-		e.reject(errcode.TopicAuthorizationFailed, fmt.Errorf("not authorized: %s needs WRITE on topic %s "+
+		e.reject(errcode.PolicyViolation, fmt.Errorf("%s needs WRITE on topic %s "+
 			"for the user itself, because dead letters are written without the rights of its groups", name, topic))
 	default:
 		e.reject(errcode.TopicAuthorizationFailed, fmt.Errorf("not authorized: %s needs WRITE on topic %s", name, topic))
