@@ -2,6 +2,7 @@ package txns_test
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
@@ -150,5 +152,20 @@ func TestClientSeesOnlyWhatItMayDescribe(t *testing.T) {
 		}
 		wantCodes(t, c, describeRequest("y"), errcode.TransactionalIDNotAllowed)
 		h.WantLog("operation denied by ACLs", "DescribeTransactions", "TransactionalId:y")
+
+		// The note that IDs are hidden is the same for every filter that could single one out.
+		for name, narrow := range map[string]func(*kmsg.ListTransactionsRequest){
+			"pattern":     withPattern("z"),
+			"producer ID": func(r *kmsg.ListTransactionsRequest) { r.ProducerIDFilters = []int64{7} },
+			"duration":    func(r *kmsg.ListTransactionsRequest) { r.DurationFilterMillis = math.MaxInt64 },
+		} {
+			req := kmsg.NewPtrListTransactionsRequest()
+			req.Version = 2
+			narrow(req)
+			wire.SetHidden(&req.UnknownTags)
+			if resp := kafkatest.Ask[*kmsg.ListTransactionsResponse](c, req); len(resp.TransactionStates) > 0 || !wire.HasHidden(&resp.UnknownTags) {
+				t.Errorf("with a %s that matches nothing: %+v, want only the note", name, resp)
+			}
+		}
 	})
 }

@@ -90,7 +90,8 @@ func unknownStates(filters []string) (unknown []string) {
 }
 
 // list returns the transactional IDs that pass the request's filters and the ACLs. hidden means that
-// the ACLs have removed some. It ignores the pattern, with which a client could find out their names.
+// the ACLs have removed some in the requested states. It ignores the other filters, with which a client
+// could find out their names, their number or their age.
 func (h *Handler) list(
 	ctx context.Context, c *request.Call, req *kmsg.ListTransactionsRequest,
 ) (_ []txn.Description, hidden bool, _ errcode.Code) {
@@ -99,8 +100,14 @@ func (h *Handler) list(
 		return nil, false, errcode.InvalidRegularExpression
 	}
 
-	guard := c.Guard(ctx)
-	all, err := h.coordinator.List(ctx, filterOf(req, h.Now().UnixMilli()))
+	guard, now := c.Guard(ctx), h.Now().UnixMilli()
+	selected := filterOf(req, now)
+	examined := selected
+	if wire.HasHidden(&req.UnknownTags) && !guard.Unrestricted() {
+		examined = filterOf(&kmsg.ListTransactionsRequest{StateFilters: req.StateFilters, DurationFilterMillis: -1}, now)
+	}
+
+	all, err := h.coordinator.List(ctx, examined)
 	if err != nil {
 		return nil, false, codeOf(c, &guard, err)
 	}
@@ -114,7 +121,7 @@ func (h *Handler) list(
 		}
 		allowed := guard.Allows(acl.Describe, acl.TransactionalID(d.TransactionalID))
 		hidden = hidden || !allowed
-		return !allowed || !matches(d.TransactionalID)
+		return !allowed || !selected(d) || !matches(d.TransactionalID)
 	})
 	if ctx.Err() != nil {
 		return nil, false, errcode.CoordinatorLoadInProgress
