@@ -52,7 +52,7 @@ export function frame(section, key, view, shared, login) {
     h(
       "main",
       {},
-      h("div", { id: "banner" }, banner(section, session, shared)),
+      h("div", { id: "banner" }, logoutFailure(), banner(section, session, shared)),
       h(
         "div.view",
         { key },
@@ -144,20 +144,17 @@ function groupList(groups) {
   );
 }
 
+function logoutFailure() {
+  if (!state.error) return null;
+  return notice("bad", h("b", {}, "You are still logged in."), " ", content(sentence(state.error)));
+}
+
 /**
  * @param {string} section
  * @param {Session | null} session
  * @param {Shared} shared
  */
 function banner(section, session, { cluster }) {
-  if (state.error)
-    return notice(
-      "bad",
-      h("b", {}, "You are still logged in."),
-      " ",
-      content(sentence(state.error)),
-    );
-
   const statuses = inUse().map((resource) => resource.error?.status);
   // The node's own 401 leads to the login view, so this one is from a proxy.
   if (statuses.includes(401))
