@@ -113,6 +113,19 @@ func TestChartUpgradeAddsNoLoginToAnOpenCluster(t *testing.T) {
 	}
 }
 
+func TestChartUpgradeKeepsGeneratedSecrets(t *testing.T) {
+	kubeconfig := servePods(t, "Retain", []string{"ready", "ready", "ready"})
+
+	const named = "{allowAnonymous: true, sasl: {mechanisms: [SCRAM-SHA-512]}, " +
+		"admin: {secretName: pay-oncemq-admin}, clusterSecret: {secretName: pay-oncemq-cluster}}"
+	for values, refused := range map[string]bool{"": false, "allowAnonymous: true": true, named: false} {
+		_, err := renderUpgrade(t, values, kubeconfig)
+		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "allowAnonymous would remove it") {
+			t.Errorf("%q: error = %v, want refused = %t", values, err, refused)
+		}
+	}
+}
+
 // This test checks what the chart decides. test/containers checks what Kubernetes makes of it.
 func TestChartUpgradeDependsOnThePodsThatAreDown(t *testing.T) {
 	for _, c := range []struct{ pods, values, want string }{

@@ -203,7 +203,8 @@ func (r release) checkCredential(name string) error {
 	// `kubectl apply` ignores hooks, so it creates the StatefulSet together with this Job. The pods
 	// then wait for their Secrets.
 	if set != nil && (set.Metadata.Generation > 1 || set.Status.ReadyReplicas > 0) {
-		return fmt.Errorf("the cluster uses the Secret %s, which is missing: create it again with its previous value", name)
+		return fmt.Errorf("the cluster uses the Secret %s, which is missing: "+
+			"create it again with its previous value, or set allowAnonymous: true if the cluster was open", name)
 	}
 	return nil
 }
