@@ -8,6 +8,9 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -45,7 +48,7 @@ func (c *chaosTest) createCompacted(ctx context.Context) (err error) {
 	return err
 }
 
-// run writes until stop is closed and its last batch is acknowledged. It tries the nodes in turn.
+// run writes until stop is closed and every replica has its last batch. It tries the nodes in turn.
 func (k *compacted) run(ctx context.Context, stop <-chan struct{}) {
 	c, rng := k.c, k.c.Rand(2)
 	id, _, err := c.requestID(ctx, 0)
@@ -67,6 +70,35 @@ func (k *compacted) run(ctx context.Context, stop <-chan struct{}) {
 		}
 		return rawproducer.ErrRetry
 	})
+
+	// The replicas are compared after the nodes have stopped, so none may still be catching up. The ISR
+	// does not show that, because it allows a lag. A batch that needs all replicas does.
+	u = next()
+	c.Reconnect(ctx, inTurn, k.requireAllReplicas)
+	c.Reconnect(ctx, inTurn, func(conn *rawclient.Client) error {
+		if !k.store(conn, u) {
+			return rawproducer.ErrRetry
+		}
+		return nil
+	})
+}
+
+// requireAllReplicas raises the topic's min.insync.replicas to its replication factor.
+func (k *compacted) requireAllReplicas(conn *rawclient.Client) error {
+	config := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: "min.insync.replicas", Value: new(fmt.Sprint(min(3, k.c.cfg.nodes)))}
+	err := conn.Send(&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: compactedTopic,
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{config},
+	}}})
+	if err != nil {
+		return err
+	}
+
+	resp, err := conn.Receive()
+	if err != nil {
+		return err
+	}
+	return kerr.ErrorForCode(resp.(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode)
 }
 
 // store sends a batch once, and reports whether it was acknowledged.

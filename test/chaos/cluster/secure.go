@@ -75,7 +75,7 @@ func (c *chaosTest) createUsers(ctx context.Context) error {
 		{"user", "create", appUser, "--password-file", s.passwordFile},
 		{"acl", "allow", "User:ANONYMOUS", "--operation", "describe", "--cluster"},
 		{"user", "create", outsiderUser, "--password-file", s.passwordFile},
-		{"acl", "allow", "User:" + appUser, "--operation", "create,write,read,alter,delete", "--topic-prefix", "cluster-"},
+		{"acl", "allow", "User:" + appUser, "--operation", "create,write,read,alter,alter_configs,delete", "--topic-prefix", "cluster-"},
 		{"acl", "allow", "User:" + appUser, "--operation", "alter", "--cluster"}, // for ElectLeaders and moves
 	} {
 		if err := c.Oncemq(ctx, append(args, "-b", c.nodes.Addr(0), "--command-config", properties)...); err != nil {
