@@ -12,6 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 const (
@@ -63,8 +65,14 @@ func (r *shareRun) createQueue(name string, configs ...string) (topics []string,
 	for _, config := range configs {
 		line += " --config " + config
 	}
-	_, err = r.cli.oncemq(r.ctx, line)
-	return []string{name, "retry." + name}, err
+	if _, err := r.cli.oncemq(r.ctx, line); err != nil {
+		return nil, err
+	}
+
+	// franz-go fetches a partition without a known leader from its first seed broker. That opens a second
+	// session for the member there, which ends the first one and fails its acknowledgments.
+	retry := "retry." + name
+	return []string{name, retry}, eventually(func() error { return kafkatest.CheckLeadersKnown(r.ctx, r.shareCluster.client, retry) })
 }
 
 // scaleDelays divides the delays of a group by timeScale.
