@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -24,6 +25,11 @@ func metadataFollower(c *nodetest.Cluster) *nodetest.Node {
 	nodetest.Eventually(c.T, "a metadata leader", func() bool { return c.Node(1).Metadata().Leader() != 0 })
 	n := c.Node(nodetest.NthNode(int(c.Node(1).Metadata().Leader()), c.Size()))
 	nodetest.Eventually(c.T, "all registrations", func() bool { return len(n.Brokers()) == c.Size() })
+
+	// A follower may register before the other one connects to it, and new partitions avoid such a node.
+	nodetest.Eventually(c.T, "all nodes are available", func() bool {
+		return !slices.ContainsFunc(n.Brokers(), func(b metadata.Broker) bool { return !n.Available(b.ID) })
+	})
 	return n
 }
 
@@ -136,13 +142,16 @@ func TestTimeoutWithoutAMajorityHasAMessageForClients(t *testing.T) {
 func TestConcurrentlyAddedPartitionsAreBalanced(t *testing.T) {
 	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
 		n := metadataFollower(c)
+
+		// Each topic is on all nodes. Otherwise its new partition would avoid the topic's own node, and
+		// the balance would depend on the order of the calls.
 		topics := make([]*metadata.Topic, 6)
 		for i := range topics {
-			topics[i] = c.Create(n.NodeID(), nodetest.NewTopic(fmt.Sprint("topic", i), 1, 1))
+			topics[i] = c.Create(n.NodeID(), nodetest.NewTopic(fmt.Sprint("topic", i), 3, 1))
 		}
 		commands := make([]*metadata.AddPartitions, len(topics))
 		concurrently(t, len(topics), func(i int) (err error) {
-			commands[i], err = n.PlanPartitions(topics[i], 2, nil)
+			commands[i], err = n.PlanPartitions(topics[i], 4, nil)
 			return err
 		})
 		got := map[int32]int{}
@@ -153,7 +162,7 @@ func TestConcurrentlyAddedPartitionsAreBalanced(t *testing.T) {
 		if want := map[int32]int{1: 2, 2: 2, 3: 2}; !maps.Equal(got, want) {
 			t.Errorf("new partitions by node = %v, want %v", got, want)
 		}
-		concurrently(t, len(topics), func(i int) error { return n.AddPartitions(t.Context(), topics[i], 2, nil, i%2 == 0) })
+		concurrently(t, len(topics), func(i int) error { return n.AddPartitions(t.Context(), topics[i], 4, nil, i%2 == 0) })
 		if n.PendingRanges() > 0 {
 			t.Errorf("pending partitions = %v, want none", n.PendingRanges())
 		}
