@@ -35,7 +35,7 @@ SOAK := soak-build soak-cache soak-containers soak-packages soak-machines soak-b
 	soak-transactions soak-share-groups soak-ledger soak-filesystems soak-suites soak-fuzz
 
 .PHONY: build docs packages check test lint race sim tools all-tools integration conformance \
-	conformance-clients conformance-faults chaos test-monitoring stress bench bench-scope soak $(SOAK)
+	conformance-clients conformance-faults chaos test-monitoring stress bench bench-loads bench-scope soak $(SOAK)
 
 build:
 	go build -o oncemq ./cmd/oncemq
@@ -167,6 +167,10 @@ stress: all-tools
 # Without cgo, the broker is static like a release.
 bench:
 	CGO_ENABLED=0 go run ./test/bench/compare $(BENCH_FLAGS)
+
+# Rewrites only the figures of the loads on one and three nodes. It needs the same as bench.
+bench-loads:
+	CGO_ENABLED=0 go run ./test/bench/compare --only one,three --duration 2s --warmup 30s $(BENCH_FLAGS)
 
 # Compares dedup.scope=topic with partition scope. Needs an idle machine.
 bench-scope:

@@ -45,7 +45,7 @@ func (s *session) clusterBatches(ctx context.Context, v values) error {
 			return s.flatOutOnNewNodes(ctx, clusterOf(replicas), 0, l)
 		}}
 	}
-	return s.alternate(ctx, v, of(manySmall, smallBatches), of(fewLarge, load{partitions: 6, producers: 1, batchBytes: 512 << 10}))
+	return s.alternate(ctx, v, of(manySmall, wideLoad), of(fewLarge, load{partitions: 6, producers: 1, batchBytes: 512 << 10}))
 }
 
 // flatOutOnNewNodes measures a load on a cluster of its own, with a round trip if that has links.

@@ -18,17 +18,26 @@ var flushEachAppend = map[string]string{"flush.messages": "1"}
 
 // pair is a cluster of OnceMQ and one of Apache Kafka, with the same number of nodes.
 type pair struct {
-	oncemq   *nodes
+	oncemq   *nodes // nil until a row needs it
 	kafka    *apachekafka.Cluster
 	kafkaDir string
 	topics   int // the number of topics so far, which makes their names unique
-	// groupsAreWarm is set once the rows of share groups have warmed it up.
-	groupsAreWarm bool
+	// These are set once the rows of the loads, or those of share groups, have warmed it up.
+	loadsAreWarm, groupsAreWarm bool
 }
 
-// startPair returns the session's pair. Unless that has count nodes, it starts and warms up
-// another.
-func (s *session) startPair(ctx context.Context, count int, warmUp func(*pair, context.Context, time.Duration) error) (_ *pair, err error) {
+// startPair returns the session's pair with count nodes of each broker.
+func (s *session) startPair(ctx context.Context, count int) (*pair, error) {
+	p, err := s.startPairKafka(ctx, count)
+	if err == nil && p.oncemq == nil {
+		p.oncemq, err = s.startNodes(ctx, clusterOf(count))
+	}
+	return p, err
+}
+
+// startPairKafka returns the session's pair, which may lack OnceMQ. Unless that has count nodes, it
+// starts another.
+func (s *session) startPairKafka(ctx context.Context, count int) (_ *pair, err error) {
 	if s.pair != nil && s.pair.kafka.Nodes() == count {
 		return s.pair, nil
 	}
@@ -41,13 +50,6 @@ func (s *session) startPair(ctx context.Context, count int, warmUp func(*pair, c
 	// disk during later runs.
 	if p.kafka, err = s.startKafka(ctx, p.kafkaDir, count, "log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100"); err != nil {
 		return nil, err
-	}
-	if p.oncemq, err = s.startNodes(ctx, clusterOf(count)); err != nil {
-		return nil, err
-	}
-	fmt.Fprintln(s.out, "  warming up Apache Kafka")
-	if err := warmUp(p, ctx, s.cfg.warmup); err != nil {
-		return nil, fmt.Errorf("warm up: %w", err)
 	}
 	return p, nil
 }
@@ -81,38 +83,52 @@ func (s *session) withKafkaNodes(ctx context.Context, count int, set []string, f
 	return errors.Join(err, os.RemoveAll(dir))
 }
 
-// warmUpOne runs each kind of load on Kafka, for total in all, and one on OnceMQ, which prepares
-// its WAL files when it first needs them.
-func (p *pair) warmUpOne(ctx context.Context, total time.Duration) error {
-	fewerPartitions := manyPartitions
-	fewerPartitions.partitions = 100 // the same code, without the time to create and delete 1,000
-	for _, step := range []struct {
-		endpoint
-		load
-		configs map[string]string
-		tenths  time.Duration
-	}{
+// startWarmKafka is startPairKafka for a Kafka that has run each kind of load. Three JVMs that share
+// the CPUs take five times as long as one to compile their code.
+func (s *session) startWarmKafka(ctx context.Context, count int) (*pair, error) {
+	p, err := s.startPairKafka(ctx, count)
+	if err != nil || p.loadsAreWarm {
+		return p, err
+	}
+	fmt.Fprintln(s.out, "  warming up Apache Kafka")
+
+	fewerPartitions := spreadLoad
+	fewerPartitions.partitions = 100 // the same code, in less time to create and delete the topic
+	loads := []load{wideLoad, bulkLoad.consumed(), manyLoad, fewerPartitions, lightLoad}
+	each := s.cfg.warmup
+	if count == 1 {
 		// The first flush would make the JIT discard the append path that it has compiled.
-		{p.kafkaEndpoint(), manyProducers, flushEachAppend, 1},
-		{p.kafkaEndpoint(), smallBatches, nil, 1},
-		{p.kafkaEndpoint(), largeBatches, nil, 1},
-		{p.kafkaEndpoint(), manyProducers, nil, 3},
-		{p.kafkaEndpoint(), fewerPartitions, nil, 3},
-		{p.kafkaEndpoint(), lightLoad, nil, 1},
-		{p.oncemq.endpoint(), smallBatches, nil, 1},
-	} {
-		if err := p.warmUpWith(ctx, step.endpoint, step.load, step.configs, total*step.tenths/10); err != nil {
+		each /= time.Duration(len(loads) + 1)
+		err = p.warmUpWith(ctx, manyLoad, flushEachAppend, each)
+	}
+	for i := 0; i < len(loads) && err == nil; i++ {
+		err = p.warmUpWith(ctx, loads[i], nil, each)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("warm up: %w", err)
+	}
+	p.loadsAreWarm = true
+	return p, nil
+}
+
+// warmUpWith sends a load to topics of Kafka. Each is deleted after a few seconds, since a minute
+// flat out would fill the disk.
+func (p *pair) warmUpWith(ctx context.Context, l load, configs map[string]string, duration time.Duration) error {
+	perTopic := duration
+	if l.rate == 0 {
+		perTopic = 10 * time.Second
+	}
+	for ; duration > 0; duration -= perTopic {
+		t := &pairTopic{pair: p, endpoint: p.kafkaEndpoint(), configs: configs, warming: true}
+		err := t.create(ctx, l.partitions)
+		if err == nil {
+			_, err = measureOnce(ctx, l.config(t.endpoint, t.name, 0, min(duration, perTopic)))
+		}
+		if err := errors.Join(err, t.delete(ctx)); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// warmUpWith sends a load to a topic of its own.
-func (p *pair) warmUpWith(ctx context.Context, e endpoint, l load, configs map[string]string, duration time.Duration) error {
-	t := &pairTopic{pair: p, endpoint: e, configs: configs, warming: true}
-	_, err := t.run(ctx, l, 0, duration)
-	return errors.Join(err, t.delete(ctx))
 }
 
 func (s *session) stopPair() error {
@@ -174,18 +190,6 @@ func (t *pairTopic) create(ctx context.Context, partitions int) error {
 	return t.settle(ctx)
 }
 
-// run sends a load to the topic.
-func (t *pairTopic) run(ctx context.Context, l load, warmup, duration time.Duration) (sample, error) {
-	if err := t.create(ctx, l.partitions); err != nil {
-		return nil, err
-	}
-	got, err := l.produce(ctx, t.endpoint, t.name, warmup, duration)
-	if l.rate == 0 { // gigabytes per run
-		err = errors.Join(err, t.delete(ctx))
-	}
-	return got, err
-}
-
 // delete deletes the topic if it exists, and waits until the brokers have removed its files.
 func (t *pairTopic) delete(ctx context.Context) error {
 	name := t.name
@@ -200,42 +204,4 @@ func (t *pairTopic) delete(ctx context.Context) error {
 		return len(left) == 0, err
 	})
 	return errors.Join(err, t.settle(ctx))
-}
-
-// onOneNode measures a load on OnceMQ, on Kafka with its defaults, and on Kafka with an fsync for
-// each append. A fixed rate also goes to a bare WAL.
-func (l load) onOneNode(s *session, ctx context.Context, v values) error {
-	p, err := s.startPair(ctx, 1, (*pair).warmUpOne)
-	if err != nil {
-		return err
-	}
-	topics := []*pairTopic{
-		{pair: p, endpoint: p.oncemq.endpoint()},
-		{pair: p, endpoint: p.kafkaEndpoint()},
-		{pair: p, endpoint: p.kafkaEndpoint(), configs: flushEachAppend},
-	}
-	warmup := s.cfg.duration / 4
-	var contenders []contender
-	for i, subject := range []string{oncemq, kafka, kafkaFlush} {
-		contenders = append(contenders, contender{subject, func() (sample, error) {
-			return topics[i].run(ctx, l, warmup, s.cfg.duration)
-		}})
-	}
-	if l.rate > 0 {
-		contenders = append(contenders, contender{bareWAL, func() (sample, error) {
-			return s.withBareWAL(ctx, 1, l.partitions, func(e endpoint) (sample, error) {
-				return l.produce(ctx, e, topicName, warmup, s.cfg.duration)
-			})
-		}})
-	}
-	if l.withRawDisk {
-		contenders = append(contenders, contender{rawDisk, func() (sample, error) {
-			return rawRate(ctx, s.dir, l.partitions, mib, warmup, s.cfg.duration)
-		}})
-	}
-	err = s.alternate(ctx, v, contenders...)
-	for _, t := range topics {
-		err = errors.Join(err, t.delete(ctx))
-	}
-	return err
 }

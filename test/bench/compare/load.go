@@ -22,7 +22,7 @@ type load struct {
 	partitions, producers, batchBytes int
 	oneAtATime                        bool // each producer waits for its acknowledgment
 	fullBatches                       bool // at a fixed rate, the records of a whole batch are due together
-	withRawDisk                       bool // also measure the disk's durable rate in each round
+	withConsumer                      bool // a consumer reads the records as they arrive
 }
 
 // at returns the load with a fixed rate. A load that was flat out keeps its full batches.
@@ -32,11 +32,20 @@ func (l load) at(rate int) load {
 	return l
 }
 
+// consumed returns the load with a live consumer.
+func (l load) consumed() load {
+	l.withConsumer = true
+	return l
+}
+
 func (l load) config(e endpoint, topic string, warmup, duration time.Duration) bench.Config {
 	cfg := bench.Defaults()
 	cfg.Brokers, cfg.Topic, cfg.Timeout = e.addrs, topic, waitTimeout
 	cfg.Producers, cfg.RecordBytes, cfg.BatchBytes = l.producers, recordBytes, l.batchBytes
 	cfg.Load = bench.Load{Rate: l.rate, Warmup: warmup, Duration: duration, PIDs: e.pids}
+	if l.withConsumer {
+		cfg.Mode = bench.EndToEnd
+	}
 	if l.oneAtATime {
 		cfg.InFlight, cfg.Burst = 1, 1
 	}

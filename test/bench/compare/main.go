@@ -5,7 +5,7 @@
 // docs/design/benchmarks.md. `make bench` runs it.
 //
 //	go run ./test/bench/compare
-//	go run ./test/bench/compare --only latency,fetch --rounds 5
+//	go run ./test/bench/compare --only one-light,fetch --rounds 5
 //	go run ./test/bench/compare --only outbox --check
 //	go run ./test/bench/compare --only none
 //
@@ -16,8 +16,8 @@
 // A full run takes up to two hours. It needs Linux, an idle machine, a JDK, Maven, PostgreSQL, the
 // git history, an open file limit of 20,000 and 20 GiB of disk.
 //
-// A first argument selects a suite of other rows: cluster, follower, idle, startup, tls, keys,
-// scope, outbox, compaction, transactions, search, maintenance or release. A suite prints its
+// A first argument selects a suite of other rows: loads, cluster, follower, idle, startup, tls,
+// keys, scope, outbox, compaction, transactions, search, maintenance or release. A suite prints its
 // results and saves nothing. It has further flags, which -h lists.
 //
 //	go run ./test/bench/compare keys --only held --keys 1000000 --check
@@ -64,6 +64,7 @@ type suite struct {
 // suites holds the suites by name. The one without a name makes the pages.
 var suites = map[string]suite{
 	"":             {func(*flag.FlagSet) []row { return rows() }, 3, 4 * time.Second},
+	"loads":        {loadRows, 3, 3 * time.Second},
 	"cluster":      {clusterRows, 3, 5 * time.Second},
 	"follower":     {followerRows, 1, 5 * time.Second},
 	"idle":         {idleRows, 1, time.Minute},
@@ -94,7 +95,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	if cfg.publish || name == "maintenance" {
 		cfg.maintenance.define(flags, cfg.publish)
 	}
-	only := flags.String("only", "", "rows to measure, NAME for all NAME-*, or none to only generate the pages (default: all): "+rowNames(all))
+	only := flags.String("only", "", "rows to measure, NAME for all NAME-* or else *-NAME, or none to only generate the pages (default: all): "+rowNames(all))
 	runner.Between(flags, &cfg.rounds, "rounds", suite.rounds, 1, 100, "runs of each subject per row")
 	runner.AtLeast(flags, &cfg.duration, "duration", suite.duration, 100*time.Millisecond, "measured time of each run, without a suite at most 30s")
 	runner.Between(flags, &cfg.warmup, "warmup", time.Minute, time.Second, 5*time.Minute, "load on Apache Kafka before its first run; the rows three-* get five times as much")
@@ -124,7 +125,7 @@ func rowNames(all []row) string {
 }
 
 // selectRows returns the rows that --only names, in the order of the table. A name that no row has
-// stands for the rows NAME-*.
+// stands for the rows NAME-*, or if there are none, for *-NAME.
 func selectRows(all []row, only string) ([]row, error) {
 	switch only {
 	case "":
@@ -138,6 +139,9 @@ func selectRows(all []row, only string) ([]row, error) {
 		matches := func(r row) bool { return r.name == name }
 		if !slices.ContainsFunc(all, matches) {
 			matches = func(r row) bool { return strings.HasPrefix(r.name, name+"-") }
+		}
+		if !slices.ContainsFunc(all, matches) {
+			matches = func(r row) bool { return strings.HasSuffix(r.name, "-"+name) }
 		}
 		if !slices.ContainsFunc(all, matches) {
 			return nil, fmt.Errorf("unknown row %q in --only: must be none, or among %s", name, rowNames(all))
@@ -183,7 +187,9 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 			fmt.Fprintf(out, "  FAILED: %v\n", err)
 			failures = append(failures, fmt.Errorf("%s: %w", r.name, err))
 		}
-		if !cfg.publish {
+		if r.report != nil {
+			r.report(res.Values, out)
+		} else if !cfg.publish {
 			fmt.Fprintln(out, "  medians:")
 			res.Values.print(out)
 		}

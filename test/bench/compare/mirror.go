@@ -73,7 +73,7 @@ func (b *mirrorBench) compare(ctx context.Context, v values) (err error) {
 	}
 	defer b.destinationAdmin.Close()
 
-	if _, err := b.source.createTopic(ctx, topicName, largeBatches.partitions, nil); err != nil {
+	if _, err := b.source.createTopic(ctx, topicName, bulkLoad.partitions, nil); err != nil {
 		return err
 	}
 	if err := b.compareCatchUp(ctx, v); err != nil {
@@ -158,7 +158,7 @@ func (b *mirrorBench) sourceEnds(ctx context.Context) (kadm.ListedOffsets, error
 
 // sendBacklog produces at least a number of records, flat out.
 func sendBacklog(ctx context.Context, e endpoint, topic string, records int64) (sample, error) {
-	cfg := largeBatches.config(e, topic, 0, 0)
+	cfg := bulkLoad.config(e, topic, 0, 0)
 	cfg.Records = records
 	r, err := measureOnce(ctx, cfg)
 	if err != nil {
@@ -178,7 +178,7 @@ func (b *mirrorBench) produceBacklog(ctx context.Context, records int64) (sample
 // withOrdinaryTopic calls f with a new topic of the destination, and then deletes the topic.
 func (b *mirrorBench) withOrdinaryTopic(ctx context.Context, f func(topic string) (sample, error)) (sample, error) {
 	const topic = "ordinary"
-	if _, err := b.destination.createTopic(ctx, topic, largeBatches.partitions, nil); err != nil {
+	if _, err := b.destination.createTopic(ctx, topic, bulkLoad.partitions, nil); err != nil {
 		return nil, err
 	}
 	got, err := f(topic)

@@ -24,7 +24,7 @@ import (
 
 // compareLag measures the lag of a mirror, and the latency of the same load without one.
 func (b *mirrorBench) compareLag(ctx context.Context, v values, rate int) error {
-	l := largeBatches.at(rate)
+	l := bulkLoad.at(rate)
 	warmup := b.cfg.duration / 4
 
 	return b.alternate(ctx, v,

@@ -23,7 +23,7 @@ var pages = map[string]map[string]func(results) string{
 		"produce": produceTable, "scopes": scopeThroughputTable, "maintenance": commonMaintenanceTable, "hardware": hardware,
 	},
 	designPage: {
-		"costs": costTable, "references": referenceTable, "three-latency": threeNodeLatencyTable, "three-nodes": threeNodeTable,
+		"costs": costTable, "references": referenceTable, "three-nodes": threeNodeTable,
 		"delays": delayTable, "scope-latency": scopeLatencyTable, "mirrors": mirrorTable, "shares": shareTable, "outbox": outboxTable,
 		"maintenance": otherMaintenanceTable, "maintenance-details": maintenanceDetails,
 		"resources": resourceTable, "paths": pathTable, "scaling": scalingTable, "runs": runList,
@@ -180,29 +180,20 @@ func comparison(saved results, of []row, columns []column, measures ...string) s
 	return table(header, lines)
 }
 
-// headlineClusterRow is the one load of three nodes whose latency is on the page for users.
-const headlineClusterRow = "three-latency"
-
 func produceTable(saved results) string {
-	of := rowsWhere(func(r row) bool { return r.section == againstKafka || r.name == headlineClusterRow })
-	return comparison(saved, of, withKafka(kafkaFlush), throughput, p50, p99)
-}
-
-func threeNodeLatencyTable(saved results) string {
-	of := rowsWhere(func(r row) bool { return r.section == threeNodes && r.name != headlineClusterRow })
-	return comparison(saved, of, withKafka(), p50, p99)
+	return comparison(saved, slices.Concat(rowsOf(oneNode), rowsOf(threeNodes)), withKafka(kafkaFlush), throughput, p50, p99)
 }
 
 func threeNodeTable(saved results) string {
-	return comparison(saved, rowsOf(threeNodes), withKafka(bareWAL), cpuPerRecord)
+	return comparison(saved, rowsOf(threeNodes), withKafka(bareWAL), cpuPerRecord, totalCPU, peakResident)
 }
 
 func costTable(saved results) string {
-	return comparison(saved, rowsOf(againstKafka), withKafka(kafkaFlush), p999, cpuPerGiB)
+	return comparison(saved, rowsOf(oneNode), withKafka(kafkaFlush), p999, cpuPerRecord, totalCPU, peakResident)
 }
 
 func referenceTable(saved results) string {
-	return comparison(saved, rowsOf(againstKafka), columnsOf(bareWAL, rawDisk), throughput, p50, p99, cpuPerGiB)
+	return comparison(saved, rowsOf(oneNode), columnsOf(bareWAL, rawDisk), throughput, p50, p99, cpuPerRecord, totalCPU)
 }
 
 func resourceTable(saved results) string {

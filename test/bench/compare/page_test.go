@@ -82,10 +82,10 @@ func TestPagesMatchSavedResults(t *testing.T) {
 func TestPagesShowEachMedianOnce(t *testing.T) {
 	docs := newDocs(t)
 	if err := (results{
-		"many-partitions":   {Values: values{oncemq: {p50: {9, 1, 2}, p99: {8}}, kafka: {p50: {1}, p99: {10}}}},
-		"small-batches":     {Values: values{oncemq: {throughput: {1}, p50: {50}}, kafka: {throughput: {4}, p50: {1}}}},
-		"three-latency":     {Values: values{oncemq: {p50: {101}}}},
-		"three-small":       {Values: values{oncemq: {p50: {102}}}},
+		"one-spread":        {Values: values{oncemq: {p50: {9, 1, 2}, p99: {8}}, kafka: {p50: {1}, p99: {10}}}},
+		"one-wide":          {Values: values{oncemq: {throughput: {1}, p50: {50}}, kafka: {throughput: {4}, p50: {1}}}},
+		"three-light":       {Values: values{oncemq: {p50: {101}}}},
+		"three-many":        {Values: values{oncemq: {p50: {102}}}},
 		"scope-6":           {Values: values{topicScope: {throughput: {103}}}},
 		"scope-latency":     {Values: values{topicScope: {p50: {104}}}},
 		"maintenance-quiet": {Values: values{oncemq: {p99: {105}}}},
@@ -110,8 +110,8 @@ func TestPagesShowEachMedianOnce(t *testing.T) {
 		}
 	}
 	wantLines(t, page,
-		"| p50, ms | 2.00 (1.00 to 9.00) | 1.00 | 2.0 | – |\n|  | p99, ms | 8.00 | 10.0 | 0.80 | – |\n"+
-			"| flat out, 100 partitions, 16 KiB batches | MiB/s | 1.00 | 4.00 | 0.25 | – |\n| three nodes")
+		"| flat out, 100 partitions, 16 KiB batches | MiB/s | 1.00 | 4.00 | 0.25 | – |\n"+
+			"| 3,000 records/s, 300 partitions | p50, ms | 2.00 (1.00 to 9.00) | 1.00 | 2.0 | – |\n|  | p99, ms | 8.00 | 10.0 | 0.80 | – |\n| three nodes")
 }
 
 // Each ratio on the real pages must follow from the two cells before it.
@@ -280,9 +280,10 @@ func TestPaymentCheckRejectsDuplicatesAndDisorder(t *testing.T) {
 	}
 }
 
-func TestOnlySelectsARowOrAllWithItsPrefix(t *testing.T) {
+func TestOnlySelectsARowOrAllWithItsPrefixOrSuffix(t *testing.T) {
 	for only, want := range map[string]string{
 		"mirror":       "mirror",
+		"wide":         "one-wide, three-wide",
 		"outbox,fetch": "fetch, outbox-backlog, outbox-debezium, outbox-latency, outbox-poll, outbox-memory",
 	} {
 		if selected, err := selectRows(rows(), only); err != nil || rowNames(selected) != want {
@@ -299,16 +300,25 @@ func TestLagEndsWithTheFirstArrivalOfTheRecord(t *testing.T) {
 	}
 }
 
-func TestThreeNodeTableCountsNeitherCompilersNorSlowRuns(t *testing.T) {
-	run := func(rate float64, used, compilers time.Duration) sample {
-		return lightLoad.costOf(&bench.Stream{RecordsPerSecond: rate, Latency: bench.Latency{Count: 1000}}, used, compilers)
+func TestCPUTimeCountsKernelThreadsButNoCompilers(t *testing.T) {
+	const ms = time.Millisecond
+	before := usage{processes: 100 * ms, compilers: 50 * ms, kernelThreads: map[string]time.Duration{"stays": 10 * ms, "ends": 70 * ms}}
+	after := usage{processes: 1000 * ms, compilers: 450 * ms, kernelThreads: map[string]time.Duration{"stays": 30 * ms, "begins": 3 * ms}}
+	if got := after.since(before).per(1000); got[cpuPerRecord] != 500 || got[totalCPU] != 523 {
+		t.Errorf("got %v, want 500 µs per record, and 523 with kernel threads", got)
 	}
-	v := values{}
-	v.add(oncemq, run(1000, 300*time.Millisecond, 0))
-	v.add(oncemq, run(940, 100*time.Millisecond, 0))
-	v.add(kafka, run(990, 900*time.Millisecond, 400*time.Millisecond))
-	v.add(bareWAL, run(500, 100*time.Millisecond, 0))
-	wantLines(t, threeNodeTable(results{"three-latency": {Values: v}}), "6 partitions | CPU, µs/record | 300 | 500 | 0.60 | – |\n")
+
+	after.kernelThreads = nil
+	if total, ok := after.since(before).per(1000)[totalCPU]; ok {
+		t.Errorf("without visible kernel threads, the total is %v, want none", total)
+	}
+}
+
+// The ratio of the medians would be 1.5.
+func TestRatiosCompareRunsOfTheSameRound(t *testing.T) {
+	var out strings.Builder
+	printRatios(values{oncemq: {throughput: {10, 30, 40}}, latestRelease: {throughput: {20, 15, 50}}}, &out)
+	wantLines(t, out.String(), "÷ the release  0.80 (0.50 to 2.00)  –")
 }
 
 func TestOneRecordFasterThanTheDelayFailsTheRun(t *testing.T) {
@@ -323,19 +333,20 @@ func TestVerdictsArePrintedButNotPublished(t *testing.T) {
 	page, printed, err := runWith(t, newDocs(t), func(cfg *config) {
 		for i := range cfg.rows {
 			cfg.rows[i].measure = func(_ *session, _ context.Context, v values) error {
-				v.add(oncemq, sample{p50: 2, p99: 8, cpuPerGiB: 6})
-				v.add(kafka, sample{p50: 1, p99: 10, cpuPerGiB: 10})
+				v.add(oncemq, sample{p50: 2, p99: 8, totalCPU: 6})
+				v.add(kafka, sample{p50: 1, p99: 10, totalCPU: 10})
+				v.add(latestRelease, sample{p50: 1, p99: 8})
 				return nil
 			}
 		}
-	}, "--only", "many-partitions,start", "--binary", "true")
+	}, "--only", "one-spread,start", "--binary", "true")
 	if err != nil || strings.Contains(page, "≤") {
 		t.Errorf("error %v; want pages without targets:\n%s", err, page)
 	}
 	wantLines(t, printed,
-		"p50 ≤ 1 × Kafka: 2.00 × Kafka, MISSED",
-		"p99 ≤ 5 ms or ≤ 1 × Kafka: 8.00 ms, 0.800 × Kafka, holds",
-		"CPU ≤ 0.7 × Kafka: 0.600 × Kafka, holds",
+		"p50 ≤ 1.05 × the release: 2.00 × the release, MISSED",
+		"p99 ≤ 1 × Kafka: 0.800 × Kafka, holds",
+		"CPU ≤ 1 × Kafka: 0.600 × Kafka, holds",
 		"start ≤ 30 ms: –, not measured")
 }
 
@@ -400,9 +411,10 @@ func TestExponentSeesGrowthBehindAFixedCost(t *testing.T) {
 
 func TestInvalidFlagsAreRejected(t *testing.T) {
 	for _, args := range []string{
-		"--only latency,typo", "--rounds 0", "--duration 0s", "--warmup 1h", "latency",
+		"--only fetch,typo", "--rounds 0", "--duration 0s", "--warmup 1h", "latency",
 		"cluster --partitions 10001", "cluster --producers 0", "cluster --batch 1023", "cluster --rate 0", "cluster --duration 99ms",
 		"cluster surplus", "startup --producers -1", "startup --batches 6", "startup --log-partitions 0", "tls --only latency",
+		"loads --memory-limit -1", "loads --also a/oncemq,b/oncemq", "--memory-limit 256",
 		"--timeline", "--payment-rate 0", "maintenance --size 2048", "maintenance --subjects typo", "maintenance --subjects kafka,kafka",
 	} {
 		if _, err := parseFlags(strings.Fields(args)); err == nil {

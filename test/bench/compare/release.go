@@ -14,7 +14,6 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // This file has the suite release, which measures the rows of the pages on this build and on the
@@ -32,17 +31,17 @@ var comparedMeasures = []string{
 	storedAfterKill, storedAfterFreeze,
 }
 
-// releaseRows returns the rows of the pages without Kafka.
+// releaseRows returns the rows of the pages that have no other comparison with the release.
 func releaseRows(*flag.FlagSet) []row {
 	scopes := publishedScopes
 	scopes.subjects = []string{noKeys, partitionScope, topicScope, spreadScope}
 
 	var all []row
-	for _, r := range slices.Concat(oneNodeRows(), threeNodeRows(), ownRows(), scopes.rows()) {
+	for _, r := range slices.Concat(ownRows(), scopes.rows()) {
 		all = append(all, row{
 			name: r.name, title: r.title,
 			measure: func(s *session, ctx context.Context, v values) error { return s.againstRelease(ctx, v, r) },
-			targets: []target{atMost("worst measure beyond the noise", r.regression, maxRegression, "× the release")},
+			targets: []target{atMost("worst measure beyond the noise", regression, maxRegression, "× the release")},
 		})
 	}
 	return all
@@ -65,10 +64,6 @@ func (s *session) againstRelease(ctx context.Context, v values, r row) error {
 	release.cfg.binary = s.cfg.baseline
 	release.cfg.faultBinary = filepath.Join(filepath.Dir(s.cfg.baseline), "faultbroker")
 
-	measure := r.measure
-	if r.withoutKafka != nil {
-		measure = r.withoutKafka
-	}
 	builds := []struct {
 		*session
 		prefix string
@@ -81,7 +76,7 @@ func (s *session) againstRelease(ctx context.Context, v values, r row) error {
 			b.out = io.Discard
 
 			got := values{}
-			if err := measure(b.session, ctx, got); err != nil {
+			if err := r.measure(b.session, ctx, got); err != nil {
 				return fmt.Errorf("%sround %d: %w", b.prefix, round+1, err)
 			}
 			for subject, measures := range got {
@@ -110,7 +105,7 @@ func addRatiosToRelease(v values) {
 // regression returns the highest factor by which the best run of a measure is worse than the
 // release's worst run. It is at most 1 if all their ranges overlap, and NaN if there is nothing to
 // compare or only the release has a result.
-func (r row) regression(v values) float64 {
+func regression(v values) float64 {
 	var factors []float64
 	for name, measures := range v {
 		subject, isRelease := strings.CutPrefix(name, ofRelease)
@@ -118,7 +113,6 @@ func (r row) regression(v values) float64 {
 			before, now := measures[measure], v[subject][measure]
 			switch {
 			case !isRelease || len(before) == 0:
-			case r.section == againstKafka && !r.shows(measure):
 			case len(now) == 0:
 				return math.NaN()
 			case measure == throughput:
@@ -133,21 +127,4 @@ func (r row) regression(v values) float64 {
 		return math.NaN()
 	}
 	return slices.Max(factors)
-}
-
-// alone returns a measurement of the load on count new nodes, without Kafka.
-func (l load) alone(count int) func(*session, context.Context, values) error {
-	return func(s *session, ctx context.Context, v values) error {
-		return s.withTopic(ctx, clusterOf(count), l.partitions, nil, func(n *nodes, _ rawclient.Topic) error {
-			e := n.endpoint()
-			if err := e.settle(ctx); err != nil {
-				return err
-			}
-
-			// The long warm-up lets a new node prepare the files of its WAL.
-			return s.alternate(ctx, v, contender{oncemq, func() (sample, error) {
-				return l.produce(ctx, e, topicName, s.cfg.duration, s.cfg.duration)
-			}})
-		})
-	}
 }

@@ -51,7 +51,8 @@ const (
 	elapsedTime  = "time, s"
 	compilerCPU  = "compiler CPU, µs/record"
 	batchSize    = "mean batch, KiB"
-	tooSlow      = "not counted, records/s"
+	totalCPU     = "CPU with kernel threads, µs/record"
+	diskRead     = "read from disk, MiB"
 	clientCPU    = "client CPU, s/GiB"
 )
 

@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"math"
 	"slices"
 	"strconv"
@@ -17,10 +18,10 @@ type row struct {
 	section     section
 	// measure adds its runs to the values, also those before an error.
 	measure func(*session, context.Context, values) error
-	// withoutKafka, in a row that compares with Kafka, measures OnceMQ alone.
-	withoutKafka func(*session, context.Context, values) error
-	targets      []target
-	points       []int // of a row of the section scaling
+	// report, if not nil, prints the values in place of their medians.
+	report  func(values, io.Writer)
+	targets []target
+	points  []int // of a row of the section scaling
 	// published lists the measures that the page shows for a row of the sections paths, delays,
 	// scopes and shares.
 	published []string
@@ -30,7 +31,7 @@ type row struct {
 // a fixed rate, the throughput is that rate. Flat out, the latency only shows how much the client
 // keeps in flight.
 func (r row) shows(measure string) bool {
-	if strings.HasPrefix(r.title, "flat out") {
+	if strings.HasPrefix(strings.TrimPrefix(r.title, threeNodesTitle), "flat out") {
 		return measure != p50 && measure != p99 && measure != p999
 	}
 	return measure != throughput
@@ -40,7 +41,7 @@ func (r row) shows(measure string) bool {
 type section int
 
 const (
-	againstKafka section = iota + 1 // the rows of a suite may have none
+	oneNode section = iota + 1 // the rows of a suite may have none
 	threeNodes
 	delays
 	scopes
@@ -53,49 +54,11 @@ const (
 	scaling
 )
 
-// The loads on which OnceMQ and Kafka are compared.
-var (
-	manyPartitions = load{rate: 10_000, partitions: 1000, producers: 1, batchBytes: 16 << 10}
-	lightLoad      = load{rate: 1000, partitions: 6, producers: 1, batchBytes: 16 << 10}
-	manyProducers  = load{rate: 5000, partitions: 6, producers: 50, batchBytes: 16 << 10}
-	smallBatches   = load{partitions: 100, producers: 1, batchBytes: 16 << 10}
-	largeBatches   = load{partitions: 6, producers: 1, batchBytes: 64 << 10, withRawDisk: true}
-)
-
 // rows returns the rows of the pages in the order in which they run. Those against Kafka are
 // adjacent, because they share its warm-up.
 func rows() []row {
-	return slices.Concat(oneNodeRows(), threeNodeRows(), ownRows(), publishedScopes.rows(), mirrorRows(), shareRows(), publishedOutbox.rows(),
+	return slices.Concat(publishedLoads.rows(), ownRows(), publishedScopes.rows(), mirrorRows(), shareRows(), publishedOutbox.rows(),
 		maintenanceRows(maintenancePrefix))
-}
-
-// oneNodeRows compares one node with one of Kafka.
-func oneNodeRows() []row {
-	const kafkas = "× Kafka"
-	return []row{
-		{name: "many-partitions", title: "10,000 records/s, 1,000 partitions", section: againstKafka,
-			measure: manyPartitions.onOneNode, withoutKafka: manyPartitions.alone(1), targets: []target{
-				atMost("p50", ratio(p50, kafka), 1, kafkas),
-				atMost("p99", own(p99), 5, "ms").or(atMost("p99", ratio(p99, kafka), 1, kafkas)),
-				atMost("CPU", ratio(cpuPerGiB, kafka), 0.7, kafkas)}},
-		{name: "latency", title: "1,000 records/s, 6 partitions", section: againstKafka,
-			measure: lightLoad.onOneNode, withoutKafka: lightLoad.alone(1), targets: []target{
-				atMost("p99", ratio(p99, kafka), 1.1, kafkas),
-				atMost("CPU", ratio(cpuPerGiB, kafka), 1.1, kafkas)}},
-		{name: "many-producers", title: "5,000 records/s from 50 producers, 6 partitions", section: againstKafka,
-			measure: manyProducers.onOneNode, withoutKafka: manyProducers.alone(1), targets: []target{
-				atMost("p50", ratio(p50, kafka), 1.2, kafkas),
-				atMost("p99", ratio(p99, kafka), 1, kafkas),
-				atMost("CPU", ratio(cpuPerGiB, kafka), 0.9, kafkas)}},
-		{name: "small-batches", title: "flat out, 100 partitions, 16 KiB batches", section: againstKafka,
-			measure: smallBatches.onOneNode, withoutKafka: smallBatches.alone(1), targets: []target{
-				atLeast("throughput", ratio(throughput, kafka), 0.8, kafkas),
-				atMost("CPU per GiB", ratio(cpuPerGiB, kafka), 0.9, kafkas)}},
-		{name: "large-batches", title: "flat out, 6 partitions, 64 KiB batches", section: againstKafka,
-			measure: largeBatches.onOneNode, withoutKafka: largeBatches.alone(1), targets: []target{
-				atLeast("throughput", ratio(throughput, rawDisk), 0.9, "× raw disk"),
-				atMost("CPU per GiB", ratio(cpuPerGiB, kafka), 1.2, kafkas)}},
-	}
 }
 
 // ownRows returns the rows of the pages that need no Kafka.
@@ -157,15 +120,18 @@ func own(measure string) figure { return medianOf(oncemq, measure) }
 // background load. A ratio of 0 means that the subject measured nothing, so it meets no target.
 func pairedRatio(measure, subject, other string) figure {
 	return func(v values) float64 {
-		var ratios []float64
-		for round := range min(len(v[subject][measure]), len(v[other][measure])) {
-			ratios = append(ratios, v[subject][measure][round]/v[other][measure][round])
-		}
-		if x := median(ratios); x > 0 {
+		if x := median(roundRatios(v, measure, subject, other)); x > 0 {
 			return x
 		}
 		return math.NaN()
 	}
+}
+
+func roundRatios(v values, measure, subject, other string) (ratios []float64) {
+	for round := range min(len(v[subject][measure]), len(v[other][measure])) {
+		ratios = append(ratios, v[subject][measure][round]/v[other][measure][round])
+	}
+	return ratios
 }
 
 // ratio is OnceMQ's median divided by that of another subject.
@@ -180,12 +146,11 @@ func quotient(a, b figure) figure {
 
 // target is a bound on a figure.
 type target struct {
-	name        string
-	figure      figure
-	limit       float64
-	unit        string
-	isMinimum   bool
-	alternative *target // if not nil, meeting it is enough
+	name      string
+	figure    figure
+	limit     float64
+	unit      string
+	isMinimum bool
 }
 
 func atMost(name string, f figure, limit float64, unit string) target {
@@ -196,22 +161,13 @@ func atLeast(name string, f figure, limit float64, unit string) target {
 	return target{name: name, figure: f, limit: limit, unit: unit, isMinimum: true}
 }
 
-func (t target) or(alternative target) target {
-	t.alternative = &alternative
-	return t
-}
-
 // bound describes the target, as in "≤ 5 ms".
 func (t target) bound() string {
 	sign := "≤"
 	if t.isMinimum {
 		sign = "≥"
 	}
-	text := fmt.Sprintf("%s %.4g %s", sign, t.limit, t.unit)
-	if t.alternative != nil {
-		text += " or " + t.alternative.bound()
-	}
-	return text
+	return fmt.Sprintf("%s %.4g %s", sign, t.limit, t.unit)
 }
 
 // The verdicts on a target.
@@ -235,17 +191,9 @@ func (t target) judge(r result) (measured, verdict string) {
 	case math.IsNaN(x):
 		return measured, notMeasured
 	case t.isMinimum && x >= t.limit, !t.isMinimum && x <= t.limit:
-		verdict = holds
-	default:
-		verdict = missed
+		return measured, holds
 	}
-	if t.alternative != nil {
-		other, otherVerdict := t.alternative.judge(r)
-		if measured += ", " + other; otherVerdict == holds {
-			verdict = holds
-		}
-	}
-	return measured, verdict
+	return measured, missed
 }
 
 // noFigure stands for what was not measured.

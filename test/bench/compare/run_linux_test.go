@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 func TestMain(m *testing.M) {
@@ -16,6 +18,10 @@ func TestMain(m *testing.M) {
 
 // A minimal run reports on each target, and leaves no files behind.
 func TestSuitesRun(t *testing.T) {
+	binary, err := brokerproc.Build(t.Context(), t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
 	for args, targets := range map[string]int{
 		"cluster --partitions 3 --producers 1":                          6,
 		"scope --only scope-6,scope-latency,scope-links,scope-failover": 7,
@@ -23,9 +29,10 @@ func TestSuitesRun(t *testing.T) {
 		"maintenance --only control-disk-512,large-quota,bulk,replay,replay-quota,backup,restore,rebuild --size 4": 13,
 		"startup --producers 500 --producer-partitions 3 --log-mib 8 --log-partitions 2":                           3,
 		"transactions --only one": 5,
+		"loads --only one-live,one-behind --age 0s --size 2 --baseline " + binary: 4,
 	} {
 		dir := t.TempDir()
-		cfg, err := parseFlags(append(strings.Fields(args), "--rounds", "1", "--duration", "100ms", "--dir", dir))
+		cfg, err := parseFlags(append(strings.Fields(args), "--rounds", "1", "--duration", "100ms", "--dir", dir, "--binary", binary))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -69,7 +69,7 @@ func newSession(ctx context.Context, cfg config, out io.Writer) (*session, error
 // measure runs a row. Only the brokers that the row needs are running meanwhile.
 func (s *session) measure(ctx context.Context, r row) (result, error) {
 	res := result{Conditions: s.conditions, Values: values{}, Failed: true}
-	if r.section != againstKafka && r.section != threeNodes && r.section != shares {
+	if r.section != oneNode && r.section != threeNodes && r.section != shares {
 		if err := s.stopPair(); err != nil {
 			return res, err
 		}

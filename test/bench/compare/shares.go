@@ -66,12 +66,9 @@ func shareRows() []row {
 	}
 }
 
-// withoutWarmUp is for a pair whose rows warm it up themselves.
-func withoutWarmUp(*pair, context.Context, time.Duration) error { return nil }
-
 // startGroupPair returns one node of each broker, warmed up for groups.
 func (s *session) startGroupPair(ctx context.Context) (*pair, error) {
-	p, err := s.startPair(ctx, 1, withoutWarmUp)
+	p, err := s.startPair(ctx, 1)
 	if err != nil {
 		return nil, err
 	}

@@ -29,7 +29,7 @@ const quietInterval = 70 * time.Millisecond
 // nodes. With record_limit it asks one node at a time, so a record waits while another node holds the
 // fetch. That wait dwarfs the brokers' work, and one run warms them up enough.
 func (s *session) javaRecordLimit(ctx context.Context, v values) (err error) {
-	p, err := s.startPair(ctx, replicas, withoutWarmUp)
+	p, err := s.startPair(ctx, replicas)
 	if err != nil {
 		return err
 	}

@@ -70,22 +70,19 @@ func TestCheckFailsOnEachMissedTarget(t *testing.T) {
 }
 
 func TestRegressionCountsOnlyWhatExceedsTheNoise(t *testing.T) {
-	flatOut, atRate := row{title: "flat out", section: againstKafka}, row{title: "1,000 records/s"}
 	for name, test := range map[string]struct {
-		row
 		measure     string
 		before, now []float64
 		want        string
 	}{
-		"overlapping ranges":          {atRate, p50, []float64{1, 2}, []float64{2, 9}, "1.00"},
-		"higher latency":              {atRate, p50, []float64{1, 2}, []float64{3, 4}, "1.50"},
-		"lower throughput":            {flatOut, throughput, []float64{40, 50}, []float64{10, 20}, "2.00"},
-		"higher throughput":           {flatOut, throughput, []float64{10, 20}, []float64{40, 50}, "0.200"},
-		"only the release has a run":  {atRate, p50, []float64{1}, nil, "–"},
-		"latency of a load at a peak": {flatOut, p50, []float64{1}, []float64{9}, "–"},
+		"overlapping ranges":         {p50, []float64{1, 2}, []float64{2, 9}, "1.00"},
+		"higher latency":             {p50, []float64{1, 2}, []float64{3, 4}, "1.50"},
+		"lower throughput":           {throughput, []float64{40, 50}, []float64{10, 20}, "2.00"},
+		"higher throughput":          {throughput, []float64{10, 20}, []float64{40, 50}, "0.200"},
+		"only the release has a run": {p50, []float64{1}, nil, "–"},
 	} {
 		v := values{ofRelease + oncemq: {test.measure: test.before}, oncemq: {test.measure: test.now}}
-		if got := number(test.regression(v)); got != test.want {
+		if got := number(regression(v)); got != test.want {
 			t.Errorf("%s: regression = %s, want %s", name, got, test.want)
 		}
 	}
@@ -93,7 +90,7 @@ func TestRegressionCountsOnlyWhatExceedsTheNoise(t *testing.T) {
 
 func TestReleaseAlternatesTheBuilds(t *testing.T) {
 	var order []string
-	r := row{withoutKafka: func(s *session, _ context.Context, v values) error {
+	r := row{measure: func(s *session, _ context.Context, v values) error {
 		order = append(order, fmt.Sprint(s.cfg.binary, ",", s.cfg.faultBinary, ",", s.cfg.rounds))
 		v.add(oncemq, sample{p50: float64(len(order))})
 		return nil
