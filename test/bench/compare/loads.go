@@ -59,13 +59,14 @@ type loadSuite struct {
 	withReferences bool     // Kafka with fsync, the bare WAL and the raw disk
 	others         []string // further binaries
 	memoryMiB      int      // the limit of each node, or 0
+	warmMiB        int      // the size of the warmMemory
 	withConsumer   bool
 	age            time.Duration // of the records that the consumer of the rows *-behind reads
 	behindMiB      int           // what that consumer reads from one node; from three it reads half
 }
 
 // publishedLoads is the suite as the pages describe it.
-var publishedLoads = loadSuite{withKafka: true, withReferences: true, age: time.Minute, behindMiB: 512}
+var publishedLoads = loadSuite{withKafka: true, withReferences: true, warmMiB: 3 << 10, age: time.Minute, behindMiB: 512}
 
 // loadRows returns the rows of the suite loads, which by default needs no Kafka.
 func loadRows(flags *flag.FlagSet) []row {
@@ -82,6 +83,7 @@ func loadRows(flags *flag.FlagSet) []row {
 		return nil
 	})
 	runner.Between(flags, &b.memoryMiB, "memory-limit", 0, 0, 1<<20, "MiB for each node and its page cache, or 0 for no limit; needs root")
+	runner.Between(flags, &b.warmMiB, "warm-memory", publishedLoads.warmMiB, 0, 1<<20, "MiB of free memory to keep from the host, on a VM that returns it")
 	runner.Between(flags, &b.age, "age", publishedLoads.age, 0, time.Hour, "behind: time between writing and reading a topic")
 	runner.Between(flags, &b.behindMiB, "size", publishedLoads.behindMiB, 2, 16<<10, "behind: MiB that each run reads, or twice that of three nodes")
 	return b.rows()
@@ -130,9 +132,12 @@ func (b *loadSuite) targets(l namedLoad, count int) []target {
 	return append(targets, atMost("p99", toKafka(p99), 1, kafkas))
 }
 
-func (b *loadSuite) measure(ctx context.Context, s *session, v values, l namedLoad, count int) error {
+func (b *loadSuite) measure(ctx context.Context, s *session, v values, l namedLoad, count int) (err error) {
 	brokers, err := b.brokers(ctx, s, l, count)
 	if err != nil {
+		return err
+	}
+	if err := s.warmMemory.keep(b.warmMiB); err != nil {
 		return err
 	}
 	if l.isBehind {
@@ -144,27 +149,56 @@ func (b *loadSuite) measure(ctx context.Context, s *session, v values, l namedLo
 
 	var contenders []contender
 	for _, broker := range brokers {
-		contenders = append(contenders, contender{broker.subject, func() (_ sample, err error) {
-			c, err := broker.open()
-			if err != nil {
-				return nil, err
-			}
-			defer func() { err = errors.Join(err, c.close()) }()
-
-			topic, err := c.newTopic(l.partitions)
-			if err == nil && c.hasWAL {
-				err = c.growWAL(ctx, topic, l.partitions)
-			}
-			if err != nil {
-				return nil, err
-			}
-			return l.cost(ctx, c.meter, topic, s.cfg.duration)
-		}})
+		r := &loadRuns{broker: broker, load: l.load}
+		defer func() { err = errors.Join(err, r.close()) }()
+		contenders = append(contenders, contender{broker.subject, func() (sample, error) { return r.next(ctx, s.cfg.duration) }})
 	}
 	if b.withReferences {
 		contenders = append(contenders, l.references(ctx, s, count)...)
 	}
 	return s.alternate(ctx, v, contenders...)
+}
+
+// loadRuns is the runs of one broker under one load.
+type loadRuns struct {
+	broker  loadBroker
+	load    load
+	cluster *loadCluster // nil while the broker has none
+	topic   string
+}
+
+// next makes a run. Flat out, it then closes the cluster, whose gigabytes and later work would take the
+// disk and the memory from the next subject. At a fixed rate it keeps the cluster, which saves most
+// of the row's time.
+func (r *loadRuns) next(ctx context.Context, duration time.Duration) (got sample, err error) {
+	if r.cluster == nil {
+		err = r.open(ctx)
+	}
+	if err == nil {
+		got, err = r.load.cost(ctx, r.cluster.meter, r.topic, duration)
+	}
+	if err != nil || r.load.rate == 0 {
+		err = errors.Join(err, r.close())
+	}
+	return got, err
+}
+
+func (r *loadRuns) open(ctx context.Context) (err error) {
+	if r.cluster, err = r.broker.open(); err != nil {
+		return err
+	}
+	if r.topic, err = r.cluster.newTopic(r.load.partitions); err != nil || !r.cluster.hasWAL {
+		return err
+	}
+	return r.cluster.growWAL(ctx, r.topic, r.load.partitions)
+}
+
+func (r *loadRuns) close() error {
+	c := r.cluster
+	if r.cluster = nil; c == nil {
+		return nil
+	}
+	return c.close()
 }
 
 // references returns the contenders that show what the machine permits.

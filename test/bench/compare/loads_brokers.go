@@ -68,8 +68,7 @@ func (b *loadSuite) brokers(ctx context.Context, s *session, l namedLoad, count 
 	return brokers, nil
 }
 
-// openBuild starts new nodes. If they stayed for the next run, their checkpoints and deletions would
-// take the disk's time from another subject.
+// openBuild starts new nodes, under the memory limit if there is one.
 func (b *loadSuite) openBuild(ctx context.Context, s *session, binary string, count int) (*loadCluster, error) {
 	limits, err := newMemoryLimits(count, b.memoryMiB)
 	if err != nil {

@@ -174,7 +174,9 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, s.stopPair(), s.removePaymentClusters(), os.RemoveAll(s.dir)) }()
+	defer func() {
+		err = errors.Join(err, s.stopPair(), s.removePaymentClusters(), s.warmMemory.release(), os.RemoveAll(s.dir))
+	}()
 	var failures []error
 	for _, r := range cfg.rows {
 		started := time.Now()

@@ -39,8 +39,9 @@ type session struct {
 	conditions conditions
 	syncDisk   func()
 
-	pair      *pair  // started on first use
-	kafkaJars string // their directory, once Kafka has been started
+	pair       *pair      // started on first use
+	kafkaJars  string     // their directory, once Kafka has been started
+	warmMemory warmMemory // kept during the rows of the loads
 	// paymentClusters holds the clusters of the rows of maintenance, by subject.
 	paymentClusters map[string]*paymentCluster
 }
@@ -71,6 +72,11 @@ func (s *session) measure(ctx context.Context, r row) (result, error) {
 	res := result{Conditions: s.conditions, Values: values{}, Failed: true}
 	if r.section != oneNode && r.section != threeNodes && r.section != shares {
 		if err := s.stopPair(); err != nil {
+			return res, err
+		}
+	}
+	if r.section != oneNode && r.section != threeNodes {
+		if err := s.warmMemory.release(); err != nil {
 			return res, err
 		}
 	}
