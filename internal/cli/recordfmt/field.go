@@ -16,10 +16,11 @@ import (
 // Two lines with one key count as one record, so nothing is guessed: the field must occur once, and
 // be a string that is not empty or an integer, which keeps all its digits.
 func IdempotencyKey(value []byte, path string) (string, error) {
-	if err := checkObject(value); err != nil {
-		return "", fmt.Errorf("cannot read field %q: %w", path, err)
-	}
 	text, err := findField(value, path)
+	if err == errNotAnObject {
+		return "", fmt.Errorf("cannot read field %q: %w", path, whyNotAnObject(value))
+	}
+
 	key := ""
 	if err == nil {
 		key, err = keyOf(text)
@@ -30,47 +31,42 @@ func IdempotencyKey(value []byte, path string) (string, error) {
 	return key, nil
 }
 
-// checkObject returns an error unless value is one JSON object.
-func checkObject(value []byte) error {
-	trimmed := bytes.TrimSpace(value)
-	if bytes.HasPrefix(trimmed, []byte("{")) && json.Valid(value) {
-		return nil
-	}
+var errNotAnObject = errors.New("the value is not a complete JSON object; convert indented JSON with `jq -c .`, an array with `jq -c .[]`")
+
+// whyNotAnObject describes a value that is not one JSON object.
+func whyNotAnObject(value []byte) error {
 	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(value, new(json.RawMessage))); ok && strings.HasPrefix(syntax.Error(), "invalid character") {
 		return fmt.Errorf("the value is not JSON at byte %d: %w", syntax.Offset, syntax)
 	}
-	return errors.New("the value is not a complete JSON object; convert indented JSON with `jq -c .`, an array with `jq -c .[]`")
+	return errNotAnObject
 }
 
-// findField returns the JSON text at path in a valid object.
+// findField returns the JSON text at path in an object.
 func findField(object []byte, path string) ([]byte, error) {
 	outer, rest, dotted := strings.Cut(path, ".")
-	decoder := json.NewDecoder(bytes.NewReader(object))
-	if _, err := decoder.Token(); err != nil {
-		return nil, err
-	}
-	found := make(map[string][]byte, 2)
-	for decoder.More() {
-		token, err := decoder.Token()
-		if err != nil {
-			return nil, err
+
+	var whole, parent []byte
+	repeated := false
+	valid := recordjson.EachField(object, func(name, text []byte) {
+		switch string(name) {
+		case path:
+			repeated = repeated || whole != nil
+			whole = text
+		case outer:
+			repeated = repeated || parent != nil
+			parent = text
 		}
-		var text json.RawMessage
-		if err := decoder.Decode(&text); err != nil {
-			return nil, err
-		}
-		if name, _ := token.(string); name == path || name == outer {
-			if found[name] != nil {
-				return nil, errors.New("occurs more than once")
-			}
-			found[name] = text
-		}
-	}
+	})
+
 	switch {
-	case found[path] != nil:
-		return found[path], nil
-	case dotted && found[outer] != nil && found[outer][0] == '{':
-		return findField(found[outer], rest)
+	case !valid:
+		return nil, errNotAnObject
+	case repeated:
+		return nil, errors.New("occurs more than once")
+	case whole != nil:
+		return whole, nil
+	case dotted && parent != nil && parent[0] == '{':
+		return findField(parent, rest)
 	}
 	return nil, errors.New("is missing")
 }
@@ -87,7 +83,7 @@ func keyOf(text []byte) (key string, err error) {
 		if recordjson.CheckText(text) != nil {
 			return "", errors.New("is not valid UTF-8")
 		}
-		if err = json.Unmarshal(text, &key); err == nil && strings.TrimSpace(key) == "" {
+		if key = string(recordjson.Unquote(text)); strings.TrimSpace(key) == "" {
 			err = errors.New("is empty")
 		}
 		return key, err

@@ -166,10 +166,11 @@ func length(b []byte) int64 {
 	return int64(len(b))
 }
 
-func jsonLine(r *kgo.Record) *recordjson.Line {
-	line := &recordjson.Line{
+func jsonLine(r *kgo.Record) recordjson.Line {
+	line := recordjson.Line{
 		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, Key: r.Key, Payload: r.Value,
 		TimestampType: recordjson.TimestampType(r.Attrs.TimestampType() == 1), Timestamp: r.Timestamp.UnixMilli(),
+		Headers: make([]recordjson.Bytes, 0, 2*len(r.Headers)),
 	}
 	for _, h := range r.Headers {
 		line.Headers = append(line.Headers, recordjson.Bytes(h.Key), h.Value)

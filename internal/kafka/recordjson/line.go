@@ -3,6 +3,7 @@ package recordjson
 import (
 	"context"
 	"errors"
+	"strconv"
 
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/invariant"
@@ -41,13 +42,34 @@ func TimestampType(logAppendTime bool) string {
 }
 
 // Append appends the line and a newline to dst. A line with decoded data is safe on a terminal.
+// Otherwise the text is that of MarshalLine, which takes several times as long.
 func (l *Line) Append(dst []byte) []byte {
-	text, err := MarshalLine(l)
-	invariant.Check(err == nil, "encode record as JSON: %v", err)
-	if l.DecodedKey == nil && l.DecodedValue == nil {
-		return append(dst, text...)
+	start := len(dst)
+	dst = appendString(append(dst, `{"topic":`...), []byte(l.Topic))
+	dst = strconv.AppendInt(append(dst, `,"partition":`...), int64(l.Partition), 10)
+	dst = strconv.AppendInt(append(dst, `,"offset":`...), l.Offset, 10)
+	dst = appendString(append(dst, `,"tstype":`...), []byte(l.TimestampType))
+	dst = strconv.AppendInt(append(dst, `,"ts":`...), l.Timestamp, 10)
+
+	if len(l.Headers) > 0 {
+		dst = append(dst, `,"headers":[`...)
+		for _, h := range l.Headers {
+			dst = append(appendBytes(dst, h), ',')
+		}
+		dst[len(dst)-1] = ']'
 	}
-	return append(append(dst, escape.JSON(string(text[:len(text)-1]))...), '\n')
+	dst = appendBytes(append(dst, `,"key":`...), l.Key)
+	dst = appendBytes(append(dst, `,"payload":`...), l.Payload)
+
+	if l.DecodedKey != nil || l.DecodedValue != nil {
+		dst = l.DecodedKey.appendAs(dst, `,"decoded_key":`)
+		dst = l.DecodedValue.appendAs(dst, `,"decoded_value":`)
+		dst = append(dst[:start], escape.JSON(string(dst[start:]))...)
+	}
+	if l.DeliveryCount != 0 {
+		dst = strconv.AppendInt(append(dst, `,"delivery_count":`...), int64(l.DeliveryCount), 10)
+	}
+	return append(dst, "}\n"...)
 }
 
 // Decoded is a key or value that has a schema. It has either JSON or Error.
@@ -57,6 +79,16 @@ type Decoded struct {
 	Format     string `json:"format,omitempty"`      // avro, protobuf or json
 	JSON       Text   `json:"json,omitempty"`        // the data as a JSON value
 	Error      string `json:"error,omitempty"`       // why the data could not be decoded
+}
+
+// appendAs appends field and d, unless d is nil.
+func (d *Decoded) appendAs(dst []byte, field string) []byte {
+	if d == nil {
+		return dst
+	}
+	text, err := MarshalLine(d)
+	invariant.Check(err == nil, "encode record as JSON: %v", err)
+	return append(append(dst, field...), text[:len(text)-1]...)
 }
 
 // Decode decodes a key or value. It returns nil, nil if decoder is nil or data has no schema. With

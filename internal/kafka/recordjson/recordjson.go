@@ -10,7 +10,6 @@ package recordjson
 import (
 	"bytes"
 	"cmp"
-	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -26,16 +25,7 @@ import (
 type Bytes []byte
 
 // MarshalJSON implements json.Marshaler.
-func (d Bytes) MarshalJSON() ([]byte, error) {
-	switch {
-	case d == nil:
-		return []byte("null"), nil
-	case utf8.Valid(d):
-		return MarshalLine(string(d))
-	default:
-		return json.Marshal(map[string]string{"base64": base64.StdEncoding.EncodeToString(d)})
-	}
-}
+func (d Bytes) MarshalJSON() ([]byte, error) { return appendBytes(nil, d), nil }
 
 // MarshalLine is like json.Marshal, but does not escape HTML and appends a newline.
 func MarshalLine(v any) ([]byte, error) {
@@ -54,7 +44,7 @@ func (d *Bytes) UnmarshalJSON(text []byte) error {
 		*d = nil
 		return nil
 	case '"':
-		*d = bytes.Clone(unescape(text[1 : len(text)-1]))
+		*d = bytes.Clone(Unquote(text))
 		return nil
 	}
 	if encoded, ok := base64Field(text); ok {

@@ -60,13 +60,28 @@ func scanRecord(text []byte, headersMax int, r *Record) int {
 	return end
 }
 
+// EachField calls field with the name and the JSON text of each field of an object, and reports whether
+// text is exactly one valid object. The arguments may alias text.
+func EachField(text []byte, field func(name, value []byte)) bool {
+	const nestingMax = 10_000 // as in package json
+
+	end := skipObject(text, nextToken(text, 0), scanDepthMax+1-nestingMax, func(name, value []byte) bool {
+		field(unescape(name), value)
+		return true
+	})
+	return end > 0 && nextToken(text, end) == len(text)
+}
+
+// Unquote returns the text of a valid JSON string, which it may alias.
+func Unquote(text []byte) []byte { return unescape(text[1 : len(text)-1]) }
+
 // scanBytes is Bytes.UnmarshalJSON for a valid JSON value.
 func scanBytes(value []byte) ([]byte, bool) {
 	switch value[0] {
 	case 'n':
 		return nil, true
 	case '"':
-		return unescape(value[1 : len(value)-1]), true
+		return Unquote(value), true
 	case '{':
 		first := nextToken(value, 1)
 		name := value[first:max(skipString(value, first), first)]
@@ -101,7 +116,7 @@ func unescape(text []byte) []byte {
 			plain = append(plain, text[i])
 		case text[i+1] != 'u':
 			i++
-			plain = append(plain, "\"\\/\b\f\n\r\t"[strings.IndexByte(shortEscapes, text[i])])
+			plain = append(plain, shortEscaped[strings.IndexByte(shortEscapes, text[i])])
 		default:
 			c, size := textfile.UnicodeEscape(text[i:])
 			plain = utf8.AppendRune(plain, c)
@@ -111,8 +126,9 @@ func unescape(text []byte) []byte {
 	return plain
 }
 
-// shortEscapes are the characters besides u that may follow a backslash.
-const shortEscapes = `"\/bfnrt`
+// shortEscapes are the characters besides u that may follow a backslash, and shortEscaped those
+// that they stand for.
+const shortEscapes, shortEscaped = `"\/bfnrt`, "\"\\/\b\f\n\r\t"
 
 // scanHeaders is Headers.Parse for a valid JSON value.
 func scanHeaders(text []byte, headersMax int) (headers []kgo.RecordHeader, ok bool) {
@@ -176,10 +192,13 @@ func skipObject(text []byte, i, depth int, field func(name, value []byte) bool) 
 }
 
 func skipArray(text []byte, i, depth int) int {
+	if depth > scanDepthMax {
+		return 0
+	}
 	if i = nextToken(text, i+1); byteAt(text, i) == ']' {
 		return i + 1
 	}
-	for depth <= scanDepthMax {
+	for {
 		if i = skipValue(text, i, depth+1); i == 0 {
 			return 0
 		}
@@ -192,7 +211,6 @@ func skipArray(text []byte, i, depth int) int {
 			return 0
 		}
 	}
-	return 0
 }
 
 func skipValue(text []byte, i, depth int) int {
@@ -248,12 +266,8 @@ func skipString(text []byte, i int) int {
 		return 0
 	}
 	for i++; ; i++ {
-		// This passes 8 bytes at a time. Subtracting 1 or 0x20 from each sets the high bit of the first
-		// quote, backslash or control character, and of no byte before it.
 		for ; i+8 <= len(text); i += 8 {
-			const ones = 0x0101010101010101
-			w := binary.LittleEndian.Uint64(text[i:])
-			if found := (((w ^ ones*'"') - ones) | ((w ^ ones*'\\') - ones) | (w - ones*' ')) &^ w & (ones * 0x80); found != 0 {
+			if found := unsafeInString(binary.LittleEndian.Uint64(text[i:])); found != 0 {
 				i += bits.TrailingZeros64(found) / 8
 				break
 			}
