@@ -78,6 +78,7 @@ var suites = map[string]suite{
 	"release":      {releaseRows, 3, 2 * time.Second},
 	"maintenance":  {func(*flag.FlagSet) []row { return maintenanceRows("") }, 1, 4 * time.Second},
 	"search":       {searchRows, 3, 5 * time.Second},
+	"clients":      {clientsRows, 3, 2 * time.Second},
 }
 
 func parseFlags(args []string) (cfg config, err error) {
