@@ -134,7 +134,7 @@ func (p *Producer) SendWithReceipt(ctx context.Context, r Record) (Receipt, erro
 func (p *Producer) sendAndWait(ctx context.Context, r Record, to recipient) (Receipt, error) {
 	finished := make(chan struct{})
 	to.finished = finished
-	s, err := p.start(ctx, r, to)
+	s, err := p.start(ctx, &r, to)
 	if err != nil {
 		return noReceipt(r.Topic), err
 	}
@@ -164,16 +164,16 @@ func (p *Producer) sendAndWait(ctx context.Context, r Record, to recipient) (Rec
 // slow callback delays the later ones, and eventually fills the buffer. A callback may call Send
 // and SendAsync. It must not call Flush, Close or Shutdown, which wait for it.
 func (p *Producer) SendAsync(ctx context.Context, r Record, done func(Metadata, error)) {
-	p.sendAsync(ctx, r, recipient{done: done})
+	p.sendAsync(ctx, &r, recipient{done: done})
 }
 
 // SendAsyncWithReceipt is like [Producer.SendAsync], but also reports whether the record is a
 // conflict.
 func (p *Producer) SendAsyncWithReceipt(ctx context.Context, r Record, done func(Receipt, error)) {
-	p.sendAsync(ctx, r, recipient{doneWithReceipt: done})
+	p.sendAsync(ctx, &r, recipient{doneWithReceipt: done})
 }
 
-func (p *Producer) sendAsync(ctx context.Context, r Record, to recipient) {
+func (p *Producer) sendAsync(ctx context.Context, r *Record, to recipient) {
 	_, err := p.start(ctx, r, to)
 	switch {
 	case err == nil:
@@ -182,7 +182,7 @@ func (p *Producer) sendAsync(ctx context.Context, r Record, to recipient) {
 	default:
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.addFailure(r, err)
+		p.addFailure(*r, err)
 	}
 }
 
@@ -206,11 +206,15 @@ func (r *recipient) call(receipt Receipt, err error) {
 
 // send is the state of one record, from Send or SendAsync until its result is delivered.
 type send struct {
+	// Context never ends. It makes a send the context of its own record, which leads back to it.
+	context.Context
+
 	record      kgo.Record
-	bytes       int   // of the key, value and headers
-	batchBytes  int   // see producerconfig.BatchBytes
-	partition   int32 // Record.Partition, or unknown
-	noPartition bool  // the topic does not have that partition
+	payload     *payload // has the bytes of record
+	bytes       int      // of the key, value and headers
+	batchBytes  int      // see producerconfig.BatchBytes
+	partition   int32    // Record.Partition, or unknown
+	noPartition bool     // the topic does not have that partition
 
 	number uint64 // see Producer.sent
 	topic  *topic
@@ -229,17 +233,10 @@ type send struct {
 	duplicate, conflict, conflictUnknown bool // as in Receipt
 }
 
-// sends holds zeroed sends, whose allocation would dominate the cost of a small record. The context
-// of each one's record leads back to it.
-var sends = sync.Pool{New: func() any {
-	s := new(send)
-	s.record.Context = context.WithValue(context.Background(), sendKey{}, s)
-	return s
-}}
+// sends holds zeroed sends, whose allocation would dominate the cost of a small record.
+var sends = sync.Pool{New: func() any { return new(send) }}
 
-type sendKey struct{}
-
-func sendOf(r *kgo.Record) *send { return r.Context.Value(sendKey{}).(*send) }
+func sendOf(r *kgo.Record) *send { return r.Context.(*send) }
 
 // partitionName returns the partition of a record that franz-go has finished.
 func (s *send) partitionName() partitionName {
@@ -248,12 +245,12 @@ func (s *send) partitionName() partitionName {
 
 // release recycles a send whose result has been delivered.
 func (s *send) release() {
-	*s = send{record: kgo.Record{Context: s.record.Context}}
+	*s = send{}
 	sends.Put(s)
 }
 
 // start passes a record to franz-go. After an error the record is not stored.
-func (p *Producer) start(ctx context.Context, r Record, to recipient) (*send, *SendError) {
+func (p *Producer) start(ctx context.Context, r *Record, to recipient) (*send, *SendError) {
 	var (
 		s        *send
 		keys     *keyView

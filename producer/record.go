@@ -1,6 +1,7 @@
 package producer
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -109,7 +110,7 @@ func (r *Record) check() error {
 }
 
 // newSend copies r and validates its size. keys is nil unless r has an idempotency key.
-func newSend(config *producerconfig.Config, r Record, keys *keyView) (*send, error) {
+func newSend(config *producerconfig.Config, r *Record, keys *keyView) (*send, error) {
 	if keys != nil && keys.noHeader != nil {
 		return nil, keys.noHeader
 	}
@@ -119,8 +120,10 @@ func newSend(config *producerconfig.Config, r Record, keys *keyView) (*send, err
 			fmt.Sprintf("the idempotency key has %d bytes, and dedup.scope=topic allows %d", len(r.IdempotencyKey), wire.TopicKeyBytesMax))
 	}
 	s := sends.Get().(*send)
+	s.Context, s.record.Context = context.Background(), s
 	s.partition, s.bytes = unknown, len(r.Key)+len(r.Value)
-	s.record = kgo.Record{Topic: r.Topic, Key: r.Key, Value: r.Value, Timestamp: r.Timestamp, Partition: unknown, Context: s.record.Context}
+	s.record.Topic, s.record.Partition = r.Topic, unknown
+	s.record.Key, s.record.Value, s.record.Timestamp = r.Key, r.Value, r.Timestamp
 	if r.Partition != nil {
 		s.partition = *r.Partition
 	}
@@ -141,7 +144,8 @@ func newSend(config *producerconfig.Config, r Record, keys *keyView) (*send, err
 		return nil, fmt.Errorf("record too large: %d bytes take %d with their framing, and the limit is %d (%s): %w",
 			s.bytes, s.batchBytes+limit.Overhead, limit.Bytes, limit.Name, kerr.MessageTooLarge)
 	}
-	copyBytes(&s.record, s.bytes)
+	s.payload = newPayload(s.bytes)
+	s.payload.take(&s.record)
 	return s, nil
 }
 
@@ -159,20 +163,4 @@ func (s *send) original() Record {
 		}
 	}
 	return r
-}
-
-// copyBytes moves the slices of r into one allocation. It keeps nil and empty slices apart.
-func copyBytes(r *kgo.Record, bytes int) {
-	all := make([]byte, 0, bytes)
-	move := func(b *[]byte) {
-		if *b != nil {
-			all = append(all, *b...)
-			*b = all[len(all)-len(*b):]
-		}
-	}
-	move(&r.Key)
-	move(&r.Value)
-	for i := range r.Headers {
-		move(&r.Headers[i].Value)
-	}
 }

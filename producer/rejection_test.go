@@ -78,7 +78,7 @@ func TestResultsBehindUndecidedRecordsKeepTheirOrder(t *testing.T) {
 	t.Parallel()
 	r := startRejection(t, "")
 	p := r.producer
-	later, err := newSend(p.config, Record{Topic: "t"}, nil)
+	later, err := newSend(p.config, &Record{Topic: "t"}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

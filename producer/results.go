@@ -101,8 +101,11 @@ func (p *Producer) complete(s *send) {
 	s.topic.batchBytes -= s.batchBytes
 	p.buffer.bytes -= s.bytes
 	p.buffer.wake()
+	if s.failure == nil { // a FlushError gives the bytes of a failed record to the caller
+		s.payload.free()
+	}
 	if s.hasCallback() {
-		s.record.Key, s.record.Value, s.record.Headers = nil, nil, nil // they have left the buffer
+		s.record.Key, s.record.Value, s.record.Headers, s.payload = nil, nil, nil, nil // they have left the buffer
 		p.results.callbacks = append(p.results.callbacks, s)
 		if !p.results.calling {
 			p.results.calling = true

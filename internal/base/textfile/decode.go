@@ -52,6 +52,9 @@ func HasUTF16BOM(data []byte) bool {
 	return bytes.HasPrefix(data, []byte("\xff\xfe")) || bytes.HasPrefix(data, []byte("\xfe\xff"))
 }
 
+// MayHaveBOM reports whether NewDecoder may change the input that begins with data.
+func MayHaveBOM(data []byte) bool { return len(data) > 0 && (data[0] == BOM[0] || data[0] >= 0xfe) }
+
 // NewReader applies NewDecoder to r.
 func NewReader(r io.Reader) io.Reader { return transform.NewReader(r, NewDecoder()) }
 

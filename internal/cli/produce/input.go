@@ -49,6 +49,7 @@ func (p *produceRun) checkFile(in io.Reader) error {
 	if err != nil {
 		return fmt.Errorf("%w; nothing was sent", err)
 	}
+	p.warned = true
 	return nil
 }
 
@@ -78,13 +79,12 @@ func (p *produceRun) scan(in io.Reader, visit func(*kgo.Record) error) error {
 	}
 
 	// The decoder follows ReadBlocks, because as a reader it would cut the blocks to 4 KiB.
-	var decoder transform.Transformer = transform.Nop
-	if p.o.text {
-		decoder = textfile.NewDecoder()
-	}
-	decoded := transform.NewWriter(blockWriter(write), decoder)
+	var decoded io.WriteCloser = blockWriter(write)
 	err := cmdutil.ReadBlocks(p.stop, in, func(block []byte) error {
 		isFirst := p.read.Add(int64(len(block))) == int64(len(block))
+		if isFirst && p.o.text && textfile.MayHaveBOM(block) { // other text needs no decoding
+			decoded = transform.NewWriter(decoded, textfile.NewDecoder())
+		}
 		if isFirst && p.o.text && textfile.HasUTF16BOM(block) {
 			p.reportOnce("UTF-16", "the input begins with the byte order mark of UTF-16, so all of it is converted to UTF-8")
 		}
@@ -133,7 +133,7 @@ func (p *produceRun) newSplitter() *recordfmt.Splitter {
 		lines.Max *= jsonGrowth
 	}
 	lines.CROnly = p.o.input.JSON // JSON has no CR within a string, so splitting there cuts no value
-	if p.o.text {
+	if p.o.text && !p.warned {
 		lines.BareCR = func() {
 			p.reportOnce("CR", `warning: line %d has a CR without LF, which does not end the line; tr '\r' '\n' converts such line ends`, p.line-lines.Skip+1)
 		}
@@ -207,7 +207,7 @@ func (p *produceRun) parse(line []byte) (*kgo.Record, error) {
 // sends it anyway.
 func (p *produceRun) warnOfBytes(line []byte) {
 	switch {
-	case p.o.input.LinesAreJSON(): // their parser decides
+	case p.warned, p.o.input.LinesAreJSON(): // the parser of JSON decides
 	case textfile.IsBinary(line):
 		p.reportOnce("binary", `warning: line %d is not UTF-8 text, and is sent as bytes: save text as UTF-8, or use -D '\n' for binary lines`, p.line+1)
 	case bytes.Contains(line, []byte(textfile.BOM)):
@@ -252,25 +252,30 @@ func (p *produceRun) check(record *kgo.Record, lineBytes int) error {
 		return err
 	}
 
-	sent := *record
+	sent := record
 	if p.key != "" {
-		sent.Headers = append(slices.Clip(sent.Headers), kgo.RecordHeader{Key: p.keys.header, Value: []byte(p.key)})
+		withKey := *record
+		withKey.Headers = append(slices.Clip(record.Headers), kgo.RecordHeader{Key: p.keys.header, Value: []byte(p.key)})
+		sent = &withKey
 	}
-	if err := p.keys.checkPresent(&sent); err != nil {
+	if err := p.keys.checkPresent(sent); err != nil {
 		return err
 	}
-	if size, limit := producerconfig.BatchBytes(&sent), p.sizeLimit; size > limit.BatchBytesMax() {
+	if size, limit := producerconfig.BatchBytes(sent), &p.sizeLimit; size > limit.BatchBytesMax() {
 		return fmt.Errorf("record too large: %d bytes take %d with their framing, and the limit is %d (%s)",
 			lineBytes, size+limit.Overhead, limit.Bytes, limit.Name)
 	}
 	return nil
 }
 
-// blockWriter makes a splitter's Write an io.Writer.
+// blockWriter makes a splitter's Write an io.WriteCloser.
 type blockWriter func(block []byte) error
 
 // Write implements io.Writer.
 func (w blockWriter) Write(block []byte) (int, error) { return len(block), w(block) }
+
+// Close implements io.Closer.
+func (blockWriter) Close() error { return nil }
 
 // idempotencyKey returns the key to send in a header of the next line's record, or "" for none. own is
 // the line's idempotency_key.

@@ -42,6 +42,7 @@ type produceRun struct {
 	sentKeyed, sentUnkeyed bool
 
 	reported []string // see reportOnce
+	warned   bool     // checkFile has looked at the bytes of all lines
 
 	inBytes int64 // total input size; 0 if unknown
 

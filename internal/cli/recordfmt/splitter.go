@@ -24,9 +24,26 @@ type Splitter struct {
 // Write processes a block. It returns the first error from Line or TooLong, after which the
 // Splitter must not be used.
 func (s *Splitter) Write(block []byte) error {
+	// Only a line that has begun in an earlier block is copied.
+	if at := bytes.Index(block, s.Delimiter); len(s.partial) > 0 && len(s.Delimiter) > 0 && at >= 0 {
+		end := at + len(s.Delimiter)
+		if err := s.split(block[:end]); err != nil {
+			return err
+		}
+		block = block[end:]
+	}
+	return s.split(block)
+}
+
+// split passes on the lines that end in block, and keeps the rest.
+func (s *Splitter) split(block []byte) error {
 	searched := max(0, len(s.partial)-len(s.Delimiter)+1) // a delimiter can span two blocks
-	s.partial = append(s.partial, block...)
-	rest := s.partial
+	rest := block
+	if len(s.partial) > 0 {
+		s.partial = append(s.partial, block...)
+		rest = s.partial
+	}
+
 	for len(s.Delimiter) > 0 {
 		at := bytes.Index(rest[searched:], s.Delimiter)
 		if at < 0 {
