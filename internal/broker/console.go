@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/sharedlimit"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/httpserver"
 	"github.com/oncemq/oncemq/internal/httpserver/api"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
@@ -125,6 +126,19 @@ func (b *Broker) Batching(topic string) produce.Batching {
 	return produce.Batching{
 		BytesMax:   b.core.Node.BatchBytesMax(t),
 		TopicScope: settings.TopicKeys(t.Settings).AcrossPartitions(),
+	}
+}
+
+// MetadataStamp implements api.Node. Below cluster version 6, a node may add partitions without the
+// metadata barrier.
+func (b *Broker) MetadataStamp() produce.Stamp {
+	n := b.core.Node
+	leased := n.Leased() // first, because a lease says nothing about a view that was read earlier
+	view := n.Topics()
+	return produce.Stamp{
+		State:   [2]any{view, n.Changed()},
+		Current: b.cfg.PeerListen == "",
+		Leased:  leased && view.Version() >= metadata.Version6,
 	}
 }
 

@@ -157,3 +157,17 @@ func TestBatchStalledAcrossDeletionStaysInItsTopic(t *testing.T) {
 		}
 	})
 }
+
+// The HTTP API chooses the partition of an idempotency key under a lease.
+func TestNoLeaseOutlastsTheAdditionOfPartitionsInTopicScope(t *testing.T) {
+	nodetest.InCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
+		leader, _, third := c.Roles()
+		topic := c.CreateOn("payments", map[string]string{"dedup.by": "header", "dedup.scope": "topic"}, leader)
+		c.Net.Isolate(c.Address(third))
+
+		nodetest.MustSucceed(t, c.Node(leader).AddPartitions(t.Context(), topic, 2, [][]int32{{leader}}, false))
+		if c.Node(third).Leased() {
+			t.Error("a node that lacks the new partition still holds its lease")
+		}
+	})
+}

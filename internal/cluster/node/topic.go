@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -346,7 +347,8 @@ func (n *Node) topicDeleted(t *metadata.Topic) {
 // a ready leader. assignment lists the nodes of each new partition, preferred leader first; if it
 // is nil, they are assigned as for a new topic, or join the others if those are kept together. With
 // validateOnly nothing is changed. Errors are those of CreateTopic, metadata.ErrUnknownTopic, and
-// metadata.ErrMirror if the View had a mirror that has been sealed since.
+// metadata.ErrMirror if the View had a mirror that has been sealed since. With dedup.scope=topic, it
+// also waits as AwaitChanges does.
 func (n *Node) AddPartitions(ctx context.Context, topic *metadata.Topic, count int32, assignment [][]int32, validateOnly bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -370,7 +372,11 @@ func (n *Node) AddPartitions(ctx context.Context, topic *metadata.Topic, count i
 	if !ok { // deleted in the meantime
 		return nil
 	}
-	return n.awaitPartitions(ctx, grown, int32(command.From))
+	err = n.awaitPartitions(ctx, grown, int32(command.From))
+	if err != nil || !settings.TopicKeys(grown.Settings).AcrossPartitions() {
+		return err
+	}
+	return n.AwaitChanges(ctx) // the HTTP API chooses partitions under a lease
 }
 
 // planPartitions validates an AddPartitions request and returns its command. Its partitions are

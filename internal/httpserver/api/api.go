@@ -55,7 +55,7 @@ type Node interface {
 	Authorize(ctx context.Context, caller *request.Session, action string, op acl.Operation, r acl.Resource) error
 	// Audit adds an event of a caller to the audit log, if there is one. It does not block.
 	Audit(caller *request.Session, event audit.Event)
-	Batching(topic string) produce.Batching
+	produce.Node
 }
 
 // Config configures an API.
@@ -123,7 +123,7 @@ func New(cfg Config) *API {
 		produce:      &producePools{cfg: cfg, byNode: make(map[int32]*pool)},
 		source:       source,
 		searches:     search.NewRunner(source, part, cfg.LogLimit),
-		writer:       produce.NewWriter(cfg.Node.Batching, cfg.Now),
+		writer:       produce.NewWriter(cfg.Node, cfg.Now),
 		downloads:    turns.New[Owner](downloadsMax).Reporting(cfg.LogLimit),
 		retries:      turns.New[Owner](1).Reporting(cfg.LogLimit),
 		checks:       turns.New[Owner](1).Reporting(cfg.LogLimit),

@@ -166,6 +166,8 @@ func (c *cluster) Batching(topic string) produce.Batching {
 	return *cmp.Or(c.batching.Load(), new(c.nodes[0].Batching(topic)))
 }
 
+func (c *cluster) MetadataStamp() produce.Stamp { return c.nodes[0].MetadataStamp() }
+
 // withDial returns the same nodes behind another API, whose Kafka connections come from dial.
 func (c *cluster) withDial(t *testing.T, dial dialFunc) *cluster {
 	other := &cluster{local: c.local, nodes: c.nodes, admin: c.admin}

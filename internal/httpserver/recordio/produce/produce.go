@@ -134,10 +134,16 @@ type repeat struct {
 }
 
 func (p *production) findTopic(ctx context.Context, name string, deadline time.Time) (err error) {
+	w := p.writer
+	p.topic = w.topics.get(cacheKey{p.caller.Identity, name}, p.confirmed, w.node.MetadataStamp(), w.now())
+	if p.topic != nil && ctx.Err() == nil {
+		return nil
+	}
+
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	for {
-		p.topic, err = p.writer.sharedLookUp(ctx, p.caller, name, p.confirmed)
+		p.topic, err = w.sharedLookUp(ctx, p.caller, name, p.confirmed)
 		switch {
 		case err == nil || isFinal(err):
 			return err
@@ -334,6 +340,7 @@ func (w *Writer) sharedLookUp(ctx context.Context, caller *Caller, name string, 
 
 		// No call may join once the request is in flight, or it could get an outdated result.
 		slots := seal()
+		stamp := w.node.MetadataStamp()
 		result := &lookupResult{err: err}
 		var found recordclient.Topic
 		if err == nil {
@@ -343,7 +350,8 @@ func (w *Writer) sharedLookUp(ctx context.Context, caller *Caller, name string, 
 			found, result.err = recordclient.LookUp(ctx, local, name, confirmed)
 		}
 		if result.err == nil {
-			result.topic = &topic{Topic: found, batching: w.batching(name)}
+			result.topic = &topic{Topic: found, batching: w.node.Batching(name)}
+			w.topics.put(cacheKey{caller.Identity, name}, result.topic, stamp, w.now())
 		}
 
 		for _, slot := range slots {

@@ -51,7 +51,7 @@ func written(req kmsg.Request) kmsg.ProduceRequestTopicPartition {
 func (n *fakeNode) produceAll(t *testing.T, records ...Record) []error {
 	errs := make([]error, len(records))
 	synctest.Test(t, func(t *testing.T) {
-		s := NewWriter(func(string) Batching { return Batching{BytesMax: 1 << 20} }, time.Now)
+		s := NewWriter(&ownNode{batching: Batching{BytesMax: 1 << 20}}, time.Now)
 		caller := &Caller{Borrow: func(context.Context, int32) (kmsg.Requestor, func(), error) {
 			<-time.After(7 * time.Millisecond) // so that concurrent calls always share a request
 			return n, func() {}, nil

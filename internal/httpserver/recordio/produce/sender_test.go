@@ -124,7 +124,7 @@ func (f *fakeTopic) decide(partition int32, encoded []byte) (result recordclient
 func (f *fakeTopic) produce(t *testing.T, timeout time.Duration, calls ...[]Record) [][]Result {
 	results := make([][]Result, len(calls))
 	synctest.Test(t, func(t *testing.T) {
-		s := NewWriter(func(string) Batching { return f.batching }, time.Now)
+		s := NewWriter(&ownNode{batching: f.batching}, time.Now)
 		caller := &Caller{Borrow: func(context.Context, int32) (kmsg.Requestor, func(), error) { return f, func() {}, nil }}
 		var running sync.WaitGroup
 		for i, records := range calls {

@@ -30,16 +30,24 @@ import (
 type Writer struct {
 	now       func() time.Time
 	producers producerPool
-	batching  func(topic string) Batching
+	node      Node
+	topics    topicCache
 	lookups   gatherer[lookupKey, atomic.Pointer[lookupResult]]
 	batches   gatherer[route, part]
 	keyHash   kgo.TopicPartitioner // only for records with a key, for which it has no state
 	turn      atomic.Uint32        // chooses the partition of a record without any key
 }
 
-// NewWriter returns a Writer that asks batching which records can share a batch.
-func NewWriter(batching func(topic string) Batching, now func() time.Time) *Writer {
-	return &Writer{batching: batching, now: now, keyHash: kgo.StickyKeyPartitioner(nil).ForTopic("")}
+// Node is what a Writer asks its own node without a Kafka request.
+type Node interface {
+	// Batching says which records can share a batch.
+	Batching(topic string) Batching
+	MetadataStamp() Stamp
+}
+
+// NewWriter returns a Writer for the API of node.
+func NewWriter(node Node, now func() time.Time) *Writer {
+	return &Writer{node: node, now: now, keyHash: kgo.StickyKeyPartitioner(nil).ForTopic("")}
 }
 
 // Identity is all that a caller's rights and quotas depend on.
