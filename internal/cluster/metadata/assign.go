@@ -3,6 +3,7 @@ package metadata
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 )
 
@@ -14,6 +15,13 @@ type Load struct {
 
 // Loads maps nodes to their loads. Nodes that host nothing have no entry.
 type Loads map[int32]Load
+
+// clone never returns nil.
+func (l Loads) clone() Loads {
+	cloned := make(Loads, len(l))
+	maps.Copy(cloned, l)
+	return cloned
+}
 
 // Add counts a partition with these replicas, preferred leader first, n times. n is -1 to remove
 // the partition.

@@ -194,3 +194,34 @@ func TestLoadsFollowEveryChange(t *testing.T) {
 		}
 	}
 }
+
+func TestTogetherLeadersFollowEveryChange(t *testing.T) {
+	s := New()
+	together := Settings{"dedup.placement": "together"}
+	for _, step := range []struct {
+		command            Command
+		topics, partitions Loads
+	}{
+		{&CreateCluster{ID: ID{1}, FirstProducerIDBlock: 1}, nil, nil},
+		{&RegisterNode{Node: 1, Nonce: ID{1}, Host: "h", Port: 1}, nil, nil},
+		{&RegisterNode{Node: 2, Nonce: ID{1}, Host: "h", Port: 2}, nil, nil},
+		{&CreateTopic{Name: "a", ID: ID{1}, Partitions: [][]int32{{1, 2}, {1, 2}}, Settings: together}, Loads{1: {1, 1}}, Loads{1: {2, 2}}},
+		{&CreateTopic{Name: "b", ID: ID{2}, Partitions: [][]int32{{2}}}, Loads{1: {1, 1}}, Loads{1: {2, 2}}},
+		{&AddPartitions{Name: "a", ID: ID{1}, From: 2, Partitions: [][]int32{{2, 1}}}, Loads{1: {1, 1}}, Loads{1: {3, 3}}},
+		{&AlterTopic{Name: "b", ID: ID{2}, Change: Change{Set: together}}, Loads{1: {1, 1}, 2: {1, 1}}, Loads{1: {3, 3}, 2: {1, 1}}},
+		{&DeleteTopic{Name: "a", ID: ID{1}}, Loads{2: {1, 1}}, Loads{2: {1, 1}}},
+		{&AlterTopic{Name: "b", ID: ID{2}, Change: Change{Set: Settings{"dedup.placement": "spread"}}}, nil, nil},
+	} {
+		apply(t, s, step.command)
+		parsed, err := Parse(s.AppendTo(nil))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for _, view := range []*View{s.View(), parsed.View()} {
+			if topics, partitions := view.TogetherLeaders(); !maps.Equal(topics, step.topics) || !maps.Equal(partitions, step.partitions) {
+				t.Errorf("after %T: leaders = %v and %v, want %v and %v", step.command, topics, partitions, step.topics, step.partitions)
+			}
+		}
+	}
+}

@@ -353,8 +353,8 @@ func (v *View) CheckRemoval(n Node) error {
 	switch q := v.quorum; {
 	case n.State != NodeDecommissioning:
 		return fmt.Errorf("%w: node %d is not being decommissioned", ErrConflict, n.ID)
-	case v.loads[n.ID].Replicas > 0:
-		return fmt.Errorf("%w: node %d still has %d replicas", ErrConflict, n.ID, v.loads[n.ID].Replicas)
+	case v.totals.loads[n.ID].Replicas > 0:
+		return fmt.Errorf("%w: node %d still has %d replicas", ErrConflict, n.ID, v.totals.loads[n.ID].Replicas)
 	case q.Reported != q.Revision || slices.Contains(NodesOf(q.Voters), n.ID):
 		return fmt.Errorf("%w: node %d may still vote in the metadata group", ErrConflict, n.ID)
 	}

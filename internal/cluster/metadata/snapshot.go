@@ -261,7 +261,9 @@ func (s *State) addTopics(topics []*Topic) error {
 			return fmt.Errorf("topics %q and %q have the same ID %x", ids[i-1].Name, ids[i].Name, ids[i].ID)
 		}
 	}
-	s.view.names, s.view.ids, s.view.loads = newIndex(topics), newIndex(ids), s.view.loadsWith(1, topics...)
+	s.view.names = newIndex(topics)
+	s.view.ids = newIndex(ids)
+	s.view.totals = totals{}.with(1, topics...)
 	return nil
 }
 

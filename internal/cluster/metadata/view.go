@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/quota"
 )
@@ -44,13 +45,13 @@ type Partition struct {
 }
 
 // View is an immutable version of the metadata, safe for concurrent use. Callers must not modify
-// the results of its methods, except those of All and Loads.
+// the results of its methods, except those of All, Loads and TogetherLeaders.
 type View struct {
 	cluster ID // zero before CreateCluster
 	brokers []Broker
 	names   index[*Topic] // all topics by compareNames
 	ids     index[*Topic] // all topics by ID
-	loads   Loads         // of all topics
+	totals  totals
 	deleted deletions
 	// settings are the dynamic broker settings; see Settings.
 	settings map[int32]Settings
@@ -91,18 +92,47 @@ func (v *View) All() []*Topic { return v.names.all() }
 
 // Loads returns what each node hosts. The caller owns the map. Its cost does not depend on the
 // number of topics.
-func (v *View) Loads() Loads { return v.loadsWith(0) }
+func (v *View) Loads() Loads { return v.totals.loads.clone() }
 
-// loadsWith returns a copy of the view's loads with the partitions of topics added n times.
-func (v *View) loadsWith(n int, topics ...*Topic) Loads {
-	loads := make(Loads, len(v.loads))
-	maps.Copy(loads, v.loads)
+// TogetherLeaders counts the preferred leaders of the topics that are kept together, at the cost of
+// Loads. topics counts each topic once, and partitions each partition. The caller owns the maps.
+func (v *View) TogetherLeaders() (topics, partitions Loads) {
+	return v.totals.togetherTopics.clone(), v.totals.togetherPartitions.clone()
+}
+
+// PartitionsSettled reports whether every partition is Settled, without looking at each.
+func (v *View) PartitionsSettled() bool { return v.totals.unsettled == 0 }
+
+// totals are sums over all topics. They keep the cost of a new topic independent of the others.
+type totals struct {
+	loads                              Loads
+	togetherTopics, togetherPartitions Loads
+	unsettled                          int // partitions
+}
+
+// with returns a copy with the topics added n times.
+func (sums totals) with(n int, topics ...*Topic) totals {
+	next := totals{
+		loads:              sums.loads.clone(),
+		togetherTopics:     sums.togetherTopics.clone(),
+		togetherPartitions: sums.togetherPartitions.clone(),
+		unsettled:          sums.unsettled,
+	}
 	for _, t := range topics {
 		for _, p := range t.Partitions {
-			loads.Add(p.Replicas, n)
+			next.loads.Add(p.Replicas, n)
+			if !p.Settled() {
+				next.unsettled += n
+			}
+		}
+
+		if settings.TopicPlacement(t.Settings) == settings.PlaceTogether {
+			leader := t.Partitions[t.FirstUnpinned()].Replicas[:1]
+			next.togetherTopics.Add(leader, n)
+			next.togetherPartitions.Add(leader, n*len(t.Partitions))
 		}
 	}
-	return loads
+	return next
 }
 
 // ByName returns the topic with the given name.
@@ -161,7 +191,7 @@ func (v *View) with(t *Topic) *View {
 	next.names = v.names.inserted(p, t)
 	p, _ = v.findID(t.ID)
 	next.ids = v.ids.inserted(p, t)
-	next.loads = v.loadsWith(1, t)
+	next.totals = v.totals.with(1, t)
 	return &next
 }
 
@@ -172,6 +202,6 @@ func (v *View) without(t *Topic) *View {
 	next.names = v.names.removed(p)
 	p, _ = v.findID(t.ID)
 	next.ids = v.ids.removed(p)
-	next.loads = v.loadsWith(-1, t)
+	next.totals = v.totals.with(-1, t)
 	return &next
 }

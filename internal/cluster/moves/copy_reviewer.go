@@ -91,7 +91,9 @@ func (r *CopyReviewer) review(ctx context.Context) {
 		return
 	}
 
-	if view == r.idle && !r.cfg.Gate.ReviewDue() {
+	// A copy begins either with an unsettled partition, or with a download that asks the gate.
+	stillIdle := view == r.idle || r.idle != nil && view.PartitionsSettled()
+	if stillIdle && !r.cfg.Gate.ReviewDue() {
 		return
 	}
 	local := r.findCopies(view)

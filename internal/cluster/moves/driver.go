@@ -154,6 +154,9 @@ func (d *Driver) trackUnsettled() {
 		d.track(datadir.MetadataGroup, metadata.MetadataGroup, p)
 	}
 
+	if d.view.PartitionsSettled() {
+		return
+	}
 	for _, t := range d.view.All() {
 		for i, p := range t.Partitions {
 			if !p.Settled() {

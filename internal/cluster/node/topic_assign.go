@@ -77,19 +77,10 @@ func (p *pendingPartitions) loads(view *metadata.View, except partitionRange) me
 	return loads
 }
 
-// togetherLeaders counts the preferred leaders of the topics that are kept together, including the
-// pending ones other than except. topics counts each topic once, and partitions each partition.
-// The caller holds mu.
+// togetherLeaders returns the TogetherLeaders of view, plus the pending topics that it lacks, other
+// than except. The caller holds mu.
 func (p *pendingPartitions) togetherLeaders(view *metadata.View, except partitionRange) (topics, partitions metadata.Loads) {
-	topics, partitions = metadata.Loads{}, metadata.Loads{}
-	for _, t := range view.All() {
-		if settings.TopicPlacement(t.Settings) == settings.PlaceTogether {
-			leader := t.Partitions[t.FirstUnpinned()].Replicas[:1]
-			topics.Add(leader, 1)
-			partitions.Add(leader, len(t.Partitions))
-		}
-	}
-
+	topics, partitions = view.TogetherLeaders()
 	for key, pending := range p.assigned {
 		if !pending.together || key.first > 0 || key == except || key.isIn(view) {
 			continue
