@@ -3,9 +3,10 @@
 //
 // A Copier has two parts. Its flow copies records: it checks a partition for divergence (check.go),
 // and then streams it from the fetcher of the source's leader to the sender of the mirror's leader.
-// Any error ends the stream, and the partition is checked again. Its checkpointer runs once per
-// interval: it surveys the topics and tells the flow which to copy (survey.go), notes a cut of the
-// source, and commits the cut's offsets once the flow has reached it.
+// Any error ends the stream, and the partition is checked again. A fetch session keeps the idle
+// streams out of each fetch (session.go). The Copier's checkpointer runs once per interval: it
+// surveys the topics and tells the flow which to copy (survey.go), notes a cut of the source, and
+// commits the cut's offsets once the flow has reached it.
 //
 // Promote uses the same survey and check to find out whether anything is left to copy.
 //

@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/mirror/mirrorrules"
+	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
 const (
@@ -44,10 +45,12 @@ type fetcher struct {
 	lane
 	flow     *flow
 	client   *kgo.Client
-	pace     pace
+	session  session
 	patience patience  // only for a slow fetcher
-	wake     signal    // a stream was added, or a sender has room
-	streams  []*stream // in the order of the next fetch
+	wake     signal    // see reconsider
+	streams  []*stream // in the order of the next full fetch
+	// outdated means that the session's streams are no longer those to read, or not in that order.
+	outdated bool
 }
 
 // fetcherAt returns a fetcher, and starts it if necessary. The caller holds f.mu.
@@ -62,6 +65,12 @@ func (f *flow) fetcherAt(ctx context.Context, l lane) (*fetcher, error) {
 	}
 
 	r := &fetcher{lane: l, flow: f, client: client, wake: newSignal()}
+	r.session.source = f.clusters.source
+	r.session.node = client.SeedBrokers()[0]
+	if l.slow == 0 {
+		r.session.state = new(recordclient.Session)
+	}
+
 	f.fetchers[l] = r
 	f.workers.Go(func() { r.run(ctx) })
 	return r, nil
@@ -69,7 +78,14 @@ func (f *flow) fetcherAt(ctx context.Context, l lane) (*fetcher, error) {
 
 // add gives the fetcher a stream. The caller holds the flow's mutex.
 func (r *fetcher) add(s *stream) {
+	s.fetcher = r
 	r.streams = append(r.streams, s)
+	r.reconsider()
+}
+
+// reconsider makes the fetcher choose its streams again. The caller holds the flow's mutex.
+func (r *fetcher) reconsider() {
+	r.outdated = true
 	r.wake.send()
 }
 
@@ -77,9 +93,8 @@ func (r *fetcher) run(ctx context.Context) {
 	defer r.client.Close()
 
 	for ctx.Err() == nil {
-		streams, wait := r.ready()
-		if len(streams) > 0 {
-			r.fetch(ctx, streams, wait)
+		if wait := r.prepare(); len(r.session.streams) > 0 {
+			r.fetch(ctx, wait)
 			continue
 		}
 
@@ -90,20 +105,29 @@ func (r *fetcher) run(ctx context.Context) {
 	}
 }
 
-// ready returns the streams whose senders have room, and how long their fetch may wait.
-func (r *fetcher) ready() (streams []*stream, wait time.Duration) {
+// prepare gives the session the streams whose senders have room, and returns how long their fetch
+// may wait.
+func (r *fetcher) prepare() (wait time.Duration) {
 	r.flow.mu.Lock()
 	defer r.flow.mu.Unlock()
 
-	r.streams = slices.DeleteFunc(r.streams, (*stream).ended)
-	streams = slices.DeleteFunc(slices.Clone(r.streams), func(s *stream) bool { return s.sender.full() })
-	if r.slow > 0 {
-		return streams[:min(len(streams), 1)], r.patience.wait(r.flow.cfg.Timeout)
+	if r.outdated {
+		r.outdated = false
+		r.streams = slices.DeleteFunc(r.streams, (*stream).ended)
+		ready := slices.DeleteFunc(slices.Clone(r.streams), func(s *stream) bool { return s.sender.full() })
+		if r.slow > 0 {
+			ready = ready[:min(len(ready), 1)]
+		}
+		r.session.restart(ready)
 	}
-	if len(streams) < len(r.streams) || r.flow.checking > 0 {
-		return streams, shortPoll
+
+	switch {
+	case r.slow > 0:
+		return r.patience.wait(r.flow.cfg.Timeout)
+	case len(r.session.streams) < len(r.streams) || r.flow.checking > 0:
+		return shortPoll
 	}
-	return streams, longPoll
+	return longPoll
 }
 
 // retire removes the fetcher from its flow, unless it has streams.
@@ -118,15 +142,10 @@ func (r *fetcher) retire() bool {
 	return true
 }
 
-func (r *fetcher) fetch(ctx context.Context, streams []*stream, wait time.Duration) {
-	bytesMax := max(fetchBytesMax/len(streams), partitionBytesMin)
-	reads := make([]read, len(streams))
-	for i, s := range streams {
-		reads[i] = read{At: s.at, TopicID: s.sourceID, Epoch: s.sourceEpoch, Offset: s.converter.Next(), BytesMax: bytesMax}
-	}
-
+func (r *fetcher) fetch(ctx context.Context, wait time.Duration) {
 	began := r.flow.cfg.Now()
-	size := r.flow.clusters.source.fetch(ctx, r.client.SeedBrokers()[0], &r.pace, reads, wait)
+	got := r.session.fetch(ctx, wait)
+	streams, reads := got.streams, got.reads
 	if ctx.Err() != nil {
 		return
 	}
@@ -143,18 +162,25 @@ func (r *fetcher) fetch(ctx context.Context, streams []*stream, wait time.Durati
 
 		// Nothing is held back from a source that fails or has no more to give.
 		held += s.converter.HeldBytes()
-		if read.Err != nil || size == 0 || held > heldBytesMax {
+		if read.Err != nil || got.size == 0 || held > heldBytesMax {
 			mirrored[i] = append(mirrored[i], s.converter.Flush()...)
 		}
-		progressed = progressed || read.Err != nil || s.converter.Next() != read.Offset
+
+		moved := s.converter.Next() != read.Offset
+		if moved {
+			r.session.moved = append(r.session.moved, s)
+		}
+		progressed = progressed || moved || read.Err != nil
 	}
 
 	r.flow.mu.Lock()
-	r.deliver(streams, reads, mirrored, size+rowBytes*len(reads))
+	r.deliver(streams, reads, mirrored, got.size+rowBytes*len(reads))
 	if r.slow > 0 {
 		r.endSlowTurn(ctx, streams[0], exhausted)
 	} else {
-		r.reorder(streams, reads)
+		if got.needsTurns() {
+			r.reorder(streams, reads)
+		}
 		r.divert(ctx, streams, reads)
 	}
 	r.flow.mu.Unlock()
@@ -199,7 +225,18 @@ func (r *fetcher) deliver(streams []*stream, reads []read, mirrored [][]mirrorru
 	}
 }
 
-// reorder sets the order of the next fetch, in which the broker fills the response.
+// needsTurns reports whether a stream that is still behind may have lost its room to others.
+func (got fetched) needsTurns() bool {
+	for i, s := range got.streams {
+		if !s.ended() && !s.caughtUp() && (got.crowded || s.converter.Next() == got.reads[i].Offset) {
+			return true
+		}
+	}
+	return false
+}
+
+// reorder sets the order of the next fetch, in which the broker fills the response. That fetch is a
+// full one, because within a session the broker chooses the order.
 //
 // A stream goes to the end only if it is still behind after a full share of a response. So the
 // streams that keep up drift to the front, and those with a backlog take turns in the remaining room.
@@ -209,6 +246,7 @@ func (r *fetcher) deliver(streams []*stream, reads []read, mirrored [][]mirrorru
 // thousandth of the link.
 func (r *fetcher) reorder(streams []*stream, reads []read) {
 	const first, last = -1, 1
+	r.outdated = true
 
 	places := make(map[*stream]int)
 	starved := false
@@ -298,6 +336,7 @@ func (r *fetcher) endSlowTurn(ctx context.Context, s *stream, exhausted bool) {
 // afterward.
 func (r *fetcher) pass(ctx context.Context, s *stream, to lane) {
 	r.streams = slices.DeleteFunc(r.streams, func(other *stream) bool { return other == s })
+	r.outdated = true
 
 	next, err := r.flow.fetcherAt(ctx, to)
 	if err != nil {

@@ -37,25 +37,29 @@ func (k *tieredKafka) setLatency(topic string, d time.Duration) {
 
 func (k *tieredKafka) serve(conn net.Conn) {
 	for call := range kafkatest.Calls(k.t, conn) {
-		// OnceMQ sends only whole batches, so a partition leaves a little of its room to the next.
-		req, isFetch := call.Request.(*kmsg.FetchRequest)
-		for i := 0; isFetch && i < len(req.Topics); i++ {
-			limit := &req.Topics[i].Partitions[0].PartitionMaxBytes
-			*limit -= *limit / 1024
-		}
-
-		resp, delay, idle := k.responseTo(call.Request)
-		if isFetch {
-			wait := time.Duration(req.MaxWaitMillis) * time.Millisecond
-			if idle {
-				delay = wait
-			}
-			delay += k.readRemotely(resp.(*kmsg.FetchResponse), wait)
-		}
-
-		k.pause(delay)
-		call.Respond(resp)
+		call.Respond(k.inSession(call.Request, k.respond))
 	}
+}
+
+func (k *tieredKafka) respond(request kmsg.Request) kmsg.Response {
+	// OnceMQ sends only whole batches, so a partition leaves a little of its room to the next.
+	req, isFetch := request.(*kmsg.FetchRequest)
+	for i := 0; isFetch && i < len(req.Topics); i++ {
+		limit := &req.Topics[i].Partitions[0].PartitionMaxBytes
+		*limit -= *limit / 1024
+	}
+
+	resp, delay, idle := k.responseTo(request)
+	if isFetch {
+		wait := time.Duration(req.MaxWaitMillis) * time.Millisecond
+		if idle {
+			delay = wait
+		}
+		delay += k.readRemotely(resp.(*kmsg.FetchResponse), wait)
+	}
+
+	k.pause(delay)
+	return resp
 }
 
 // readRemotely leaves records to only the first remote partition of a response, and only if the

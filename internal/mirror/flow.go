@@ -112,31 +112,15 @@ func (p *partition) abandon() {
 
 // endStream lets the partition rest once it has no pending batch.
 func (p *partition) endStream() {
+	if p.stream != nil {
+		p.stream.fetcher.reconsider()
+	}
 	p.stream = nil
 	p.phase = resting
 	if p.pendingBatches > 0 {
 		p.phase = draining
 	}
 }
-
-// stream is the copying of a partition from a successful check until the next error.
-type stream struct {
-	*partition
-	sourceID, mirrorID [16]byte
-	sourceEpoch        int32
-	sender             *sender
-	converter          *mirrorrules.Converter // only for the fetcher's goroutine
-
-	// rejected means that a batch was not stored, so the queued ones are not sent. One that is in
-	// flight is still stored if another copier has supplied those before it. They may be from a log
-	// that the source has lost since, so the next check also compares at handoverOffset.
-	rejected bool
-}
-
-func (s *stream) ended() bool { return s.partition.stream != s }
-
-// caughtUp reports whether the stream has read up to the last stable offset of its latest fetch.
-func (s *stream) caughtUp() bool { return s.converter.Next() >= s.lastStable }
 
 // signal wakes a goroutine, or ends its next wait.
 type signal chan struct{}

@@ -32,6 +32,7 @@ type kafka struct {
 	fetchDelay      time.Duration
 	throttles       func(size int) bool // whether a fetch response exceeds the quota
 	deposed         bool                // the leaders of earlier epochs still respond to fetches
+	sessions        kafkaSessions
 }
 
 type kafkaTopic struct {
@@ -51,6 +52,7 @@ type kafkaGroup struct {
 
 func (w *world) startKafka() *kafka {
 	k := &kafka{world: w, address: w.newAddress(), metadataVersion: 11, topics: map[string]*kafkaTopic{}, groups: map[string]*kafkaGroup{}}
+	k.sessions.byID = map[int32]*kafkaSession{}
 	k.clusterID = "kafka at " + k.address
 	w.listen(k.address, k.serve)
 	return k
@@ -122,19 +124,23 @@ func (k *kafka) logs(topic string) (logs []partitionLog) {
 
 func (k *kafka) serve(conn net.Conn) {
 	for call := range kafkatest.Calls(k.t, conn) {
-		deadline := time.Now()
-		if req, ok := call.Request.(*kmsg.FetchRequest); ok {
-			deadline = deadline.Add(time.Duration(req.MaxWaitMillis) * time.Millisecond)
-		}
-
-		resp, delay, idle := k.responseTo(call.Request)
-		for idle && time.Now().Before(deadline) {
-			k.pause(50 * time.Millisecond)
-			resp, delay, idle = k.responseTo(call.Request)
-		}
-		k.pause(delay)
-		call.Respond(resp)
+		call.Respond(k.inSession(call.Request, k.respond))
 	}
+}
+
+func (k *kafka) respond(request kmsg.Request) kmsg.Response {
+	deadline := time.Now()
+	if req, ok := request.(*kmsg.FetchRequest); ok {
+		deadline = deadline.Add(time.Duration(req.MaxWaitMillis) * time.Millisecond)
+	}
+
+	resp, delay, idle := k.responseTo(request)
+	for idle && time.Now().Before(deadline) {
+		k.pause(50 * time.Millisecond)
+		resp, delay, idle = k.responseTo(request)
+	}
+	k.pause(delay)
+	return resp
 }
 
 // responseTo returns a response and its delay. idle means that a fetch has nothing to return yet.

@@ -178,13 +178,24 @@ func (c *cluster) brokerTimeout() time.Duration { return c.Timeouts.Request / 2 
 // read is one partition of a fetch, and its result.
 type read = recordclient.Read
 
-// fetch completes the reads with one read_committed request. It returns the size of their batches.
+// fetch completes the reads with one request without a session. It returns the size of their
+// batches.
 func (c *cluster) fetch(ctx context.Context, node *kgo.Broker, pace *pace, reads []read, wait time.Duration) (size int) {
-	f := &recordclient.Fetch{Reads: reads, Wait: wait, Committed: true, Fenced: true}
-	_ = f.Complete(c.fetchWithinQuota(ctx, node, pace, f)) // each read has the error
+	f := newFetch(reads, pace, wait)
+	resp, err := c.fetchWithinQuota(ctx, node, pace, f)
+	return c.completeFetch(f, resp, err)
+}
 
-	for i := range reads {
-		switch r := &reads[i]; {
+func newFetch(reads []read, pace *pace, wait time.Duration) *recordclient.Fetch {
+	return &recordclient.Fetch{Reads: reads, BytesMax: pace.limit(fetchBytesMax), Wait: wait, Committed: true, Fenced: true}
+}
+
+// completeFetch gives each read its result, and returns the size of their batches.
+func (c *cluster) completeFetch(f *recordclient.Fetch, resp *kmsg.FetchResponse, err error) (size int) {
+	_ = f.Complete(resp, err) // each read has the error
+
+	for i := range f.Reads {
+		switch r := &f.Reads[i]; {
 		case r.Err == nil:
 			size += len(r.Response.RecordBatches)
 		case errors.Is(r.Err, kerr.CorruptMessage):
@@ -198,19 +209,13 @@ func (c *cluster) fetch(ctx context.Context, node *kgo.Broker, pace *pace, reads
 
 var errThrottled = errors.New("the broker throttles every fetch: raise the quota of the copier's user")
 
-// fetchWithinQuota repeats a fetch that Kafka has throttled, whose response has no partitions.
+// fetchWithinQuota repeats a full fetch that Kafka has throttled, whose response has no partitions.
 // Each attempt asks for less, because a large response may never fit into the quota.
 func (c *cluster) fetchWithinQuota(ctx context.Context, node *kgo.Broker, pace *pace, f *recordclient.Fetch) (*kmsg.FetchResponse, error) {
 	deadline := c.now().Add(c.Timeouts.Request)
-	for f.BytesMax = pace.limit(fetchBytesMax); ; f.BytesMax = max(f.BytesMax/2, 1) {
-		attempt, cancel := context.WithTimeout(ctx, f.Wait+c.Timeouts.Request)
-		began := c.now()
-		resp, err := f.Request().RequestWith(attempt, node)
-		cancel()
-		pace.observe(c.now().Sub(began)-f.Wait, c.Timeouts.Request, err)
-
-		throttled := err == nil && resp.ThrottleMillis > 0 && len(resp.Topics) == 0
-		if !throttled {
+	for ; ; f.BytesMax = max(f.BytesMax/2, 1) {
+		resp, err := c.fetchOnce(ctx, node, pace, f)
+		if err != nil || !recordclient.Throttled(resp) {
 			return resp, err
 		}
 
@@ -219,6 +224,19 @@ func (c *cluster) fetchWithinQuota(ctx context.Context, node *kgo.Broker, pace *
 			return nil, errThrottled
 		}
 	}
+}
+
+func (c *cluster) fetchOnce(ctx context.Context, node *kgo.Broker, pace *pace, f *recordclient.Fetch) (*kmsg.FetchResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, f.Wait+c.Timeouts.Request)
+	defer cancel()
+
+	began := c.now()
+	resp, err := f.Request().RequestWith(ctx, node)
+	pace.observe(c.now().Sub(began)-f.Wait, c.Timeouts.Request, err)
+	if f.Session != nil {
+		f.Session.Advance(resp, err)
+	}
+	return resp, err
 }
 
 // firstError returns the error of the first of the partitions that has one, and names it.

@@ -51,13 +51,24 @@ func (f *flow) senderTo(ctx context.Context, node int32) *sender {
 	return s
 }
 
-// full, enqueue and charge need the flow's mutex.
+// full, addBacklog, enqueue and charge need the flow's mutex.
 func (s *sender) full() bool { return s.backlog >= backlogBytesMax }
+
+// addBacklog changes the backlog, and tells the fetchers if that fills the sender or makes room.
+func (s *sender) addBacklog(bytes int) {
+	wasFull := s.full()
+	s.backlog += bytes
+	if s.full() != wasFull {
+		for _, r := range s.flow.fetchers {
+			r.reconsider()
+		}
+	}
+}
 
 func (s *sender) enqueue(from *stream, mirrored []mirrorrules.MirroredBatch) {
 	for _, c := range mirrored {
 		s.queue = append(s.queue, pendingBatch{MirroredBatch: c, stream: from, charge: c.Size + rowBytes})
-		s.backlog += c.Size + rowBytes
+		s.addBacklog(c.Size + rowBytes)
 	}
 	from.pendingBatches += len(mirrored)
 	s.wake.send()
@@ -66,7 +77,7 @@ func (s *sender) enqueue(from *stream, mirrored []mirrorrules.MirroredBatch) {
 // charge accounts for memory that stays in use until the queued batches are released.
 func (s *sender) charge(bytes int) {
 	s.queue[len(s.queue)-1].charge += bytes
-	s.backlog += bytes
+	s.addBacklog(bytes)
 }
 
 // run sends requests without waiting for the responses to earlier ones, and handles the responses
@@ -226,11 +237,5 @@ func (s *sender) release(p pendingBatch) {
 		s.flow.wake.send()
 	}
 
-	wasFull := s.full()
-	s.backlog -= p.charge
-	if wasFull && !s.full() {
-		for _, r := range s.flow.fetchers {
-			r.wake.send()
-		}
-	}
+	s.addBacklog(-p.charge)
 }

@@ -15,7 +15,7 @@ import (
 // FetchBytes is the usual limit of a fetch response.
 const FetchBytes = 1 << 20
 
-// Fetch is one Fetch request without a session.
+// Fetch is one Fetch request.
 type Fetch struct {
 	// Reads are in the order in which the broker fills the response. Each is of another partition.
 	Reads []Read
@@ -27,6 +27,8 @@ type Fetch struct {
 	Committed bool
 	// Fenced makes a leader reject a Read whose Epoch is not its own.
 	Fenced bool
+	// Session is nil for a fetch without one. The sender of the request must advance it.
+	Session *Session
 }
 
 // Read is one partition of a Fetch, and its result.
@@ -56,6 +58,10 @@ func (f *Fetch) Request() *kmsg.FetchRequest {
 	req.MaxBytes = int32(f.BytesMax)
 	if f.Committed {
 		req.IsolationLevel = 1
+	}
+	if f.Session != nil {
+		req.SessionID = f.Session.id
+		req.SessionEpoch = f.Session.epoch
 	}
 
 	for i := range f.Reads {
