@@ -120,3 +120,25 @@ func TestEveryIntegerFlagIsDecimal(t *testing.T) {
 		t.Error("found no integer flag")
 	}
 }
+
+func TestServeNeedsNoOtherCommands(t *testing.T) {
+	for _, line := range []string{"serve --help", "serve --lisen :9092", "serve topic", "serve --version", "serve --node-id x"} {
+		args := strings.Fields(line)
+		outcome := func(root *cobra.Command) (string, int) {
+			var out strings.Builder
+			root.SetOut(&out)
+			root.SetErr(&out)
+			code := execute(t.Context(), root, args)
+			return out.String(), code
+		}
+
+		alone := commandsFor(nil, args)
+		if n := len(alone.Commands()); n != 1 {
+			t.Errorf("%s: the root has %d commands, want 1", line, n)
+		}
+		got, code := outcome(alone)
+		if want, wantCode := outcome(rootCommand(nil)); got != want || code != wantCode {
+			t.Errorf("%s: exit code %d with %q, want %d with %q", line, code, got, wantCode, want)
+		}
+	}
+}

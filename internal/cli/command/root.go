@@ -54,7 +54,16 @@ func MainWithFS(fsys vfs.FS, args []string) int {
 		restore()
 		cancel(context.Cause(signaled))
 	})
-	return execute(ctx, rootCommand(fsys), args)
+	return execute(ctx, commandsFor(fsys, args), args)
+}
+
+// commandsFor returns the root command for a command line. A broker gets no other commands, because
+// their flags and help would take 2 MiB of its memory.
+func commandsFor(fsys vfs.FS, args []string) *cobra.Command {
+	if len(args) > 0 && args[0] == "serve" {
+		return rootWith(serve.Command(thisProcess(fsys)))
+	}
+	return rootCommand(fsys)
 }
 
 // execute runs a command line, prints its error and returns the exit code.
@@ -68,7 +77,25 @@ func execute(ctx context.Context, root *cobra.Command, args []string) int {
 	return exitCode(err)
 }
 
+func thisProcess(fsys vfs.FS) serve.Process {
+	return serve.Process{FS: fsys, Version: buildVersion(), Revision: revision(), Exit: exitOnFatal}
+}
+
 func rootCommand(fsys vfs.FS) *cobra.Command {
+	process := thisProcess(fsys)
+	return rootWith(
+		serve.Command(process), serve.DevCommand(process.Version), serve.HealthCommand(),
+		topic.Command(), topic.ProducersCommand(), produce.Command(), consume.Command(), group.Command(), key.Command(),
+		transaction.Command(), mirrorcmd.Command(), outboxcmd.Command(),
+		clustercmd.NodeCommand(), clustercmd.Command(offlinecmd.RecoverCommand(), offlinecmd.ForkCommand()),
+		access.SecretCommand(), access.UserCommand(), access.ACLCommand(), access.QuotaCommand(),
+		backupcmd.Command(), backupcmd.RestoreCommand(), offlinecmd.CheckDataCommand(), offlinecmd.AcceptLossCommand(),
+		toolscmd.VerifyCommand(), toolscmd.BenchCommand(), toolscmd.DemoCommand(),
+		profileCommand(), versionCommand(), chartcmd.Command(),
+	)
+}
+
+func rootWith(commands ...*cobra.Command) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "oncemq",
 		Short: "A Kafka-compatible message broker that stores each payment once",
@@ -89,17 +116,7 @@ tests a cluster before it goes into production.`,
 		SilenceUsage:  true,
 	}
 	runRoot(root)
-	process := serve.Process{FS: fsys, Version: buildVersion(), Revision: revision(), Exit: exitOnFatal}
-	root.AddCommand(
-		serve.Command(process), serve.DevCommand(process.Version), serve.HealthCommand(),
-		topic.Command(), topic.ProducersCommand(), produce.Command(), consume.Command(), group.Command(), key.Command(),
-		transaction.Command(), mirrorcmd.Command(), outboxcmd.Command(),
-		clustercmd.NodeCommand(), clustercmd.Command(offlinecmd.RecoverCommand(), offlinecmd.ForkCommand()),
-		access.SecretCommand(), access.UserCommand(), access.ACLCommand(), access.QuotaCommand(),
-		backupcmd.Command(), backupcmd.RestoreCommand(), offlinecmd.CheckDataCommand(), offlinecmd.AcceptLossCommand(),
-		toolscmd.VerifyCommand(), toolscmd.BenchCommand(), toolscmd.DemoCommand(),
-		profileCommand(), versionCommand(), chartcmd.Command(),
-	)
+	root.AddCommand(commands...)
 	useDecimalFlags(root)
 	trackRepeatedFlags(root)
 	root.PersistentPreRun = warnRepeatedFlags
