@@ -170,7 +170,7 @@ bench:
 
 # Rewrites only the figures of the loads on one and three nodes. It needs the same as bench.
 bench-loads:
-	CGO_ENABLED=0 go run ./test/bench/compare --only one,three --duration 2s --warmup 30s $(BENCH_FLAGS)
+	CGO_ENABLED=0 go run ./test/bench/compare --only one,three --subjects oncemq,kafka --duration 2s --warmup 40s $(BENCH_FLAGS)
 
 # Compares dedup.scope=topic with partition scope. Needs an idle machine.
 bench-scope:

@@ -83,8 +83,8 @@ func (s *session) withKafkaNodes(ctx context.Context, count int, set []string, f
 	return errors.Join(err, os.RemoveAll(dir))
 }
 
-// startWarmKafka is startPairKafka for a Kafka that has run each kind of load. Three JVMs that share
-// the CPUs take five times as long as one to compile their code.
+// startWarmKafka is startPairKafka for a Kafka that has run each kind of load. Three JVMs that
+// share the CPUs take five times as long as one to compile their code.
 func (s *session) startWarmKafka(ctx context.Context, count int) (*pair, error) {
 	p, err := s.startPairKafka(ctx, count)
 	if err != nil || p.loadsAreWarm {

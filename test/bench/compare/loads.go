@@ -19,8 +19,8 @@ import (
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
-// This file has the rows one-* and three-*. They compare this build with the latest release and with
-// Kafka, under the same loads on one and on three nodes.
+// This file has the rows one-* and three-*. They compare this build with the latest release and
+// with Kafka, under the same loads on one and on three nodes.
 
 var (
 	bulkLoad   = load{partitions: 6, producers: 1, batchBytes: 64 << 10}
@@ -30,6 +30,9 @@ var (
 	manyLoad   = load{rate: 2000, partitions: 24, producers: 50, batchBytes: 16 << 10}
 )
 
+// releaseTolerance is the fraction by which a measure may be worse than that of the latest release.
+const releaseTolerance = 0.05
+
 // threeNodesTitle begins the titles of the rows three-*.
 const threeNodesTitle = "three nodes, "
 
@@ -37,7 +40,8 @@ const threeNodesTitle = "three nodes, "
 type namedLoad struct {
 	name, title string
 	load
-	// These add references on one node: Kafka with an fsync for each append, and the disk's durable rate.
+	// These add references on one node: Kafka with an fsync for each append, and the disk's durable
+	// rate.
 	withFlush, withRawDisk bool
 	// isBehind means that the load only fills topics, and a later consumer is measured.
 	isBehind bool
@@ -55,7 +59,6 @@ var namedLoads = []namedLoad{
 
 // loadSuite holds the flags of the suite loads.
 type loadSuite struct {
-	withKafka      bool
 	withReferences bool     // Kafka with fsync, the bare WAL and the raw disk
 	others         []string // further binaries
 	memoryMiB      int      // the limit of each node, or 0
@@ -66,12 +69,11 @@ type loadSuite struct {
 }
 
 // publishedLoads is the suite as the pages describe it.
-var publishedLoads = loadSuite{withKafka: true, withReferences: true, warmMiB: 3 << 10, age: time.Minute, behindMiB: 512}
+var publishedLoads = loadSuite{withReferences: true, warmMiB: 3 << 10, age: time.Minute, behindMiB: 512}
 
 // loadRows returns the rows of the suite loads, which by default needs no Kafka.
 func loadRows(flags *flag.FlagSet) []row {
 	b := new(loadSuite)
-	flags.BoolVar(&b.withKafka, "kafka", false, "also measure Apache Kafka, which gets no memory limit")
 	flags.BoolVar(&b.withConsumer, "consumer", false, "add a live consumer to each load, and count latencies until it has read a record")
 	flags.Func("also", "further broker binaries to measure, with commas between them", func(list string) error {
 		for binary := range strings.SplitSeq(list, ",") {
@@ -82,7 +84,7 @@ func loadRows(flags *flag.FlagSet) []row {
 		}
 		return nil
 	})
-	runner.Between(flags, &b.memoryMiB, "memory-limit", 0, 0, 1<<20, "MiB for each node and its page cache, or 0 for no limit; needs root")
+	runner.Between(flags, &b.memoryMiB, "memory-limit", 0, 0, 1<<20, "MiB for each node and its page cache, or 0 for no limit; needs root, and leaves Kafka unlimited")
 	runner.Between(flags, &b.warmMiB, "warm-memory", publishedLoads.warmMiB, 0, 1<<20, "MiB of free memory to keep from the host, on a VM that returns it")
 	runner.Between(flags, &b.age, "age", publishedLoads.age, 0, time.Hour, "behind: time between writing and reading a topic")
 	runner.Between(flags, &b.behindMiB, "size", publishedLoads.behindMiB, 2, 16<<10, "behind: MiB that each run reads, or twice that of three nodes")
@@ -107,14 +109,14 @@ func (b *loadSuite) rows() (all []row) {
 }
 
 func (b *loadSuite) targets(l namedLoad, count int) []target {
-	const releases, tolerance = "× " + latestRelease, 0.05
+	const releases = "× " + latestRelease
 	toRelease := func(measure string) figure { return pairedRatio(measure, oncemq, latestRelease) }
 
-	targets := []target{atMost("CPU", toRelease(totalCPU), 1+tolerance, releases)}
+	targets := []target{atMost("CPU", toRelease(totalCPU), 1+releaseTolerance, releases)}
 	if l.rate == 0 {
-		targets = append(targets, atLeast("throughput", toRelease(throughput), 1-tolerance, releases))
+		targets = append(targets, atLeast("throughput", toRelease(throughput), 1-releaseTolerance, releases))
 	} else {
-		targets = append(targets, atMost("p50", toRelease(p50), 1+tolerance, releases), atMost("p99", toRelease(p99), 1+tolerance, releases))
+		targets = append(targets, atMost("p50", toRelease(p50), 1+releaseTolerance, releases), atMost("p99", toRelease(p99), 1+releaseTolerance, releases))
 	}
 	if !b.withReferences {
 		return targets
@@ -167,9 +169,9 @@ type loadRuns struct {
 	topic   string
 }
 
-// next makes a run. Flat out, it then closes the cluster, whose gigabytes and later work would take the
-// disk and the memory from the next subject. At a fixed rate it keeps the cluster, which saves most
-// of the row's time.
+// next makes a run. Flat out, it then closes the cluster, whose gigabytes and later work would take
+// the disk and the memory from the next subject. At a fixed rate it keeps the cluster, which saves
+// most of the row's time.
 func (r *loadRuns) next(ctx context.Context, duration time.Duration) (got sample, err error) {
 	if r.cluster == nil {
 		err = r.open(ctx)
@@ -229,8 +231,8 @@ func (l load) cost(ctx context.Context, m meter, topic string, duration time.Dur
 	}
 	defer func() { err = errors.Join(err, client.Close(context.WithoutCancel(ctx))) }()
 
-	// The warm-up is a measurement of its own, so that the CPU time covers exactly the records of the
-	// next one, including those that are acknowledged after its time is over.
+	// The warm-up is a measurement of its own, so that the CPU time covers exactly the records of
+	// the next one, including those that are acknowledged after its time is over.
 	if _, err := client.Measure(ctx, cfg.Load); err != nil {
 		return nil, err
 	}

@@ -20,8 +20,8 @@ type agedTopic struct {
 // measureBehind measures a consumer whose records were written some time ago.
 //
 // Every round has a topic of its own, since a second read would find what the first has cached. All
-// topics are written first, so that the row waits only once. One more topic is never read. It stands
-// for the records that were written since, and replaces the others in a broker's own cache.
+// topics are written first, so that the row waits only once. One more topic is never read. It
+// stands for the records that were written since, and replaces the others in a broker's own cache.
 //
 // The page cache stays as each broker left it. A broker that writes through it can serve such a
 // consumer from memory, and evicting the files would hide that advantage. Under a memory limit, the
@@ -54,7 +54,8 @@ func (b *loadSuite) measureBehind(ctx context.Context, s *session, v values, l l
 	for i, c := range clusters {
 		round := -1
 		contenders = append(contenders, contender{brokers[i].subject, func() (sample, error) {
-			// All subjects wait for the round's newest topic, so that their runs are close together.
+			// All subjects wait for the round's newest topic, so that their runs are close
+			// together.
 			round++
 			if err := pause(ctx, b.age-time.Since(topics[len(topics)-1][round].written)); err != nil {
 				return nil, err

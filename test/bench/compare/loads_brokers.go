@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 )
 
@@ -35,25 +36,32 @@ func (c *loadCluster) write(ctx context.Context, l load, topic string, records i
 	return err
 }
 
-// growWAL brings the WAL of new nodes to the size that it keeps under load, which is about a MiB for
-// each partition, up to 5/8 of wal.bytes. Until then, a node prepares files and makes few checkpoints.
+// growWAL brings the WAL of new nodes to the size that it keeps under load, which is about a MiB
+// for each partition, up to 5/8 of wal.bytes. Until then, a node prepares files and makes few
+// checkpoints.
 func (c *loadCluster) growWAL(ctx context.Context, topic string, partitions int) error {
 	return c.write(ctx, wideLoad, topic, int64(min(partitions, 160))*mib/recordBytes)
 }
 
 // brokers returns the subjects that get a load on count nodes.
 func (b *loadSuite) brokers(ctx context.Context, s *session, l namedLoad, count int) ([]loadBroker, error) {
-	if err := s.buildBaseline(ctx); err != nil {
-		return nil, err
+	var brokers []loadBroker
+	addBuild := func(subject, binary string) {
+		brokers = append(brokers, loadBroker{subject, func() (*loadCluster, error) { return b.openBuild(ctx, s, binary, count) }})
 	}
-	build := func(subject, binary string) loadBroker {
-		return loadBroker{subject, func() (*loadCluster, error) { return b.openBuild(ctx, s, binary, count) }}
+	if slices.Contains(s.cfg.subjects, oncemq) {
+		addBuild(oncemq, s.cfg.binary)
 	}
-	brokers := []loadBroker{build(oncemq, s.cfg.binary), build(latestRelease, s.cfg.baseline)}
+	if slices.Contains(s.cfg.subjects, latestRelease) {
+		if err := s.buildBaseline(ctx); err != nil {
+			return nil, err
+		}
+		addBuild(latestRelease, s.cfg.baseline)
+	}
 	for _, binary := range b.others {
-		brokers = append(brokers, build(filepath.Base(binary), binary))
+		addBuild(filepath.Base(binary), binary)
 	}
-	if !b.withKafka {
+	if !slices.Contains(s.cfg.subjects, kafka) {
 		return brokers, nil
 	}
 

@@ -50,6 +50,7 @@ type config struct {
 	baselineCommit   string
 	faultBinary      string // if empty, built on first use
 	dir, docs        string
+	subjects         []string // of the rows of the loads and of maintenance
 	maintenance      maintenanceFlags
 }
 
@@ -81,6 +82,21 @@ var suites = map[string]suite{
 	"clients":      {clientsRows, 3, 2 * time.Second},
 }
 
+// defaultSubjects holds the default of --subjects, for the suites that have that flag.
+var defaultSubjects = map[string]string{"": "oncemq,release,kafka", "loads": "oncemq,release", "maintenance": "oncemq"}
+
+func (cfg *config) setSubjects(list string) error {
+	cfg.subjects = nil
+	for name := range strings.SplitSeq(list, ",") {
+		subject, ok := map[string]string{"oncemq": oncemq, "release": latestRelease, "kafka": kafka}[name]
+		if !ok || slices.Contains(cfg.subjects, subject) {
+			return errors.New("must list oncemq, release or kafka, each at most once")
+		}
+		cfg.subjects = append(cfg.subjects, subject)
+	}
+	return nil
+}
+
 func parseFlags(args []string) (cfg config, err error) {
 	name := ""
 	if len(args) > 0 && !strings.HasPrefix(args[0], "-") {
@@ -95,6 +111,10 @@ func parseFlags(args []string) (cfg config, err error) {
 	all := suite.define(flags)
 	if cfg.publish || name == "maintenance" {
 		cfg.maintenance.define(flags, cfg.publish)
+	}
+	if initial, ok := defaultSubjects[name]; ok {
+		flags.Func("subjects", "loads and maintenance: some of oncemq, release and kafka (default "+initial+")", cfg.setSubjects)
+		_ = cfg.setSubjects(initial) // it is valid
 	}
 	only := flags.String("only", "", "rows to measure, NAME for all NAME-* or else *-NAME, or none to only generate the pages (default: all): "+rowNames(all))
 	runner.Between(flags, &cfg.rounds, "rounds", suite.rounds, 1, 100, "runs of each subject per row")

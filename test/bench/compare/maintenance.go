@@ -7,8 +7,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
@@ -39,7 +37,6 @@ const (
 // maintenanceFlags holds the flags of the rows of maintenance.
 type maintenanceFlags struct {
 	rate, topicMiB int
-	subjects       []string
 	timeline       bool
 }
 
@@ -48,24 +45,9 @@ func (f *maintenanceFlags) define(flags *flag.FlagSet, publish bool) {
 	runner.Between(flags, &f.rate, "payment-rate", defaultPaymentRate, 1, 100_000, "maintenance: payments per second; each rate has its own saved results")
 	runner.Between(flags, &f.topicMiB, "size", defaultTopicMiB, 4, 2047, "maintenance: MiB of the topic that the work is on")
 
-	f.subjects = []string{oncemq, latestRelease, kafka}
-	names := "oncemq,release,kafka"
 	if !publish {
-		f.subjects, names = []string{oncemq}, "oncemq"
 		flags.BoolVar(&f.timeline, "timeline", false, "print the slowest payment and bare sync of each half second")
 	}
-
-	flags.Func("subjects", "maintenance: some of oncemq, release and kafka (default "+names+")", func(list string) error {
-		f.subjects = nil
-		for name := range strings.SplitSeq(list, ",") {
-			subject, ok := map[string]string{"oncemq": oncemq, "release": latestRelease, "kafka": kafka}[name]
-			if !ok || slices.Contains(f.subjects, subject) {
-				return errors.New("must list oncemq, release or kafka, each at most once")
-			}
-			f.subjects = append(f.subjects, subject)
-		}
-		return nil
-	})
 }
 
 // maintenanceRows returns a row for each work, with a prefix before its name.
@@ -79,14 +61,15 @@ func maintenanceRows(prefix string) (all []row) {
 func (w work) targets() []target {
 	const kafkas, releases = "× Kafka", "× " + latestRelease
 	besideNeighbor := atMost("p99", ratio(p99, kafka), 0.5, kafkas)
+	noWorse := atMost("p99", pairedRatio(p99, oncemq, latestRelease), 1+releaseTolerance, releases)
 
 	switch {
 	case w.name == quietWork.name, w.underQuota, w.isControl:
 		return nil
 	case w.name == "replay":
-		return []target{besideNeighbor}
+		return []target{besideNeighbor, noWorse}
 	case w.name == "bulk", w.name == "large":
-		return []target{besideNeighbor, atLeast("throughput", ratio(throughput, latestRelease), 0.9, releases)}
+		return []target{besideNeighbor, noWorse, atLeast("throughput", ratio(throughput, latestRelease), 0.9, releases)}
 	}
 
 	targets := []target{
@@ -96,13 +79,13 @@ func (w work) targets() []target {
 	if w.onKafka {
 		targets = append(targets, atMost("p99", ratio(p99, kafka), 1, kafkas))
 	}
-	return append(targets, atMost("time", ratio(elapsedTime, latestRelease), 1.5, releases))
+	return append(targets, noWorse, atMost("time", ratio(elapsedTime, latestRelease), 1.5, releases))
 }
 
 // measure runs the work on each subject that has it.
 func (w work) measure(s *session, ctx context.Context, v values) error {
 	var contenders []contender
-	for _, subject := range s.cfg.maintenance.subjects {
+	for _, subject := range s.cfg.subjects {
 		if subject == kafka && !w.onKafka || subject != oncemq && (w.underQuota || w.isControl) {
 			continue
 		}

@@ -128,6 +128,6 @@ func TestMaintenanceAtALowerRateIsSavedBesideTheDefault(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantVerdicts(t, saved, "maintenance-delete", missed, notMeasured, holds, missed)
-	wantVerdicts(t, saved, "maintenance-delete@100", holds, notMeasured, holds, missed)
+	wantVerdicts(t, saved, "maintenance-delete", missed, notMeasured, holds, holds, missed)
+	wantVerdicts(t, saved, "maintenance-delete@100", holds, notMeasured, holds, holds, missed)
 }

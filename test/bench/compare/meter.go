@@ -77,8 +77,8 @@ func (m meter) read() (u usage, err error) {
 }
 
 // kernelThreadTimes returns the CPU time of each kernel thread, by its process ID. These threads do
-// writeback, journal commits, the completion of writes and memory reclaim for the whole machine. The
-// result is empty in a container, which cannot see them.
+// writeback, journal commits, the completion of writes and memory reclaim for the whole machine.
+// The result is empty in a container, which cannot see them.
 func kernelThreadTimes() map[string]time.Duration {
 	times := make(map[string]time.Duration)
 	if name, _ := os.ReadFile("/proc/2/comm"); string(name) != "kthreadd\n" {
@@ -108,8 +108,8 @@ func (u usage) since(earlier usage) usage {
 	}
 }
 
-// per returns the measures of a run that has moved the given number of records. It has no totalCPU if
-// the kernel's threads are not visible.
+// per returns the measures of a run that has moved the given number of records. It has no totalCPU
+// if the kernel's threads are not visible.
 func (u usage) per(records int64) sample {
 	perRecord := func(d time.Duration) float64 { return micros(d) / float64(records) }
 	got := sample{

@@ -26,7 +26,7 @@ func TestSuitesRun(t *testing.T) {
 		"cluster --partitions 3 --producers 1":                          6,
 		"scope --only scope-6,scope-latency,scope-links,scope-failover": 7,
 		// Deletions are left out, because other tests change the disk's free space.
-		"maintenance --only control-disk-512,large-quota,bulk,replay,replay-quota,backup,restore,rebuild --size 4": 13,
+		"maintenance --only control-disk-512,large-quota,bulk,replay,replay-quota,backup,restore,rebuild --size 4": 18,
 		"startup --producers 500 --producer-partitions 3 --log-mib 8 --log-partitions 2":                           3,
 		"transactions --only one": 5,
 		"loads --only one-live,one-behind --age 0s --size 2 --warm-memory 2 --baseline " + binary: 4,

@@ -10,18 +10,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reportedBlock is the smallest block of free memory that a VM reports, and the size of a huge page.
+// reportedBlock is the smallest block of free memory that a VM reports, and the size of a huge
+// page.
 const reportedBlock = 2 * mib
 
 // warmMemory is free memory that a VM does not return to its host.
 //
 // A VM with free page reporting returns each free block of 2 MiB within seconds. The next write to
 // that memory faults in the host, and counts as CPU time of the writer. Filling the page cache then
-// costs over ten times as much as in memory that was just freed, so each run would depend on the one
-// before it.
+// costs over ten times as much as in memory that was just freed, so each run would depend on the
+// one before it.
 //
-// warmMemory touches huge pages once, and frees all but the first small page of each. What remains is
-// too small to be reported, and the kernel uses small blocks first. The kept pages lie in pipes,
+// warmMemory touches huge pages once, and frees all but the first small page of each. What remains
+// is too small to be reported, and the kernel uses small blocks first. The kept pages lie in pipes,
 // where the kernel cannot move them to join the free blocks again.
 type warmMemory struct{ pipes []int }
 
