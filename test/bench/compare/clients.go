@@ -37,6 +37,7 @@ const (
 	bareClient, perCPUSecond       = "franz-go alone", "per CPU second"
 
 	clientPartitions = 6
+	warmMiB          = 768 // see warmMemory
 )
 
 // lineInput is a kind of input file. Each line is KEY:VALUE, which counts as one value without -K.
@@ -80,8 +81,8 @@ type clientsBench struct {
 
 func clientsRows(flags *flag.FlagSet) (all []row) {
 	b := new(clientsBench)
-	runner.Between(flags, &b.mebibytes, "size", 200, 1, 1<<14, "MiB of each input, at most")
-	runner.Between(flags, &b.linesMax, "lines", 1_000_000, 1, 1<<30, "lines of each input, at most")
+	runner.Between(flags, &b.mebibytes, "size", 64, 1, 1<<14, "MiB of each input, at most")
+	runner.Between(flags, &b.linesMax, "lines", 400_000, 1, 1<<30, "lines of each input, at most")
 	flags.StringVar(&b.codec, "compression", "none", "codec of both producers")
 	flags.BoolVar(&b.keys, "keys", false, "give the lines record keys, with -K")
 	flags.BoolVar(&b.pipe, "pipe", false, "connect the commands to pipes instead of files")
@@ -129,7 +130,7 @@ func (b *clientsBench) compare(
 		for random := rand.New(rand.NewPCG(1, 2)); len(text) < b.mebibytes*mib && r.lines < b.linesMax; r.lines++ {
 			text = append(append(text, line(random, r.lines)...), '\n')
 		}
-		if err := cmp.Or(os.WriteFile(r.input, text, 0o600), s.buildBaseline(ctx)); err != nil {
+		if err := cmp.Or(os.WriteFile(r.input, text, 0o600), s.buildBaseline(ctx), s.warmMemory.keep(warmMiB)); err != nil {
 			return err
 		}
 
@@ -165,9 +166,11 @@ func (r *commandRun) run(ctx context.Context, printsLines bool, binary string, a
 	if r.pipe {
 		cmd.Stdin, cmd.Stdout = bufio.NewReader(in), struct{ io.Writer }{out}
 	}
+	began := time.Now()
 	if err := cmd.Run(); err != nil {
 		return nil, fmt.Errorf("%s: %w: %s", cmd, err, &stderr)
 	}
+	took := time.Since(began)
 
 	if printsLines {
 		printed, err := os.ReadFile(out.Name())
@@ -176,7 +179,7 @@ func (r *commandRun) run(ctx context.Context, printsLines bool, binary string, a
 		}
 	}
 	used := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
-	return sample{cpuPerRecord: micros(used) / float64(r.lines)}, nil
+	return sample{cpuPerRecord: micros(used) / float64(r.lines), elapsedTime: took.Seconds()}, nil
 }
 
 // onNewTopic returns a contender that first replaces the topic.
@@ -282,7 +285,7 @@ func (b *clientsBench) field(s *session, ctx context.Context, v values) error {
 // the empty request show what the API cannot save.
 func (b *clientsBench) single(count, callers int) func(*session, context.Context, values) error {
 	return func(s *session, ctx context.Context, v values) error {
-		if err := s.buildBaseline(ctx); err != nil {
+		if err := cmp.Or(s.buildBaseline(ctx), s.warmMemory.keep(warmMiB)); err != nil {
 			return err
 		}
 		web := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: callers}}
