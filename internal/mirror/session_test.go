@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -143,14 +144,19 @@ func TestLostResponseOfASessionSkipsNothing(t *testing.T) {
 		release := w.net.Hold(source.Addr(1), "copier")
 		source.produce("pay", 0, "b")
 		source.produce("pay", 1, "c")
+		var partitions []mirror.PartitionProgress
 		c.await(func() string {
-			for _, p := range c.Progress().Partitions {
-				if p.Fault == "" {
-					return fmt.Sprintf("partition %d has no fault, although the source is silent", p.Partition)
-				}
+			partitions = c.Progress().Partitions
+			if !slices.ContainsFunc(partitions, func(p mirror.PartitionProgress) bool { return p.Fault != "" }) {
+				return "no partition has a fault, although the source is silent"
 			}
 			return ""
 		})
+		for _, p := range partitions {
+			if p.Fault == "" {
+				t.Errorf("partition %d has not failed with the others", p.Partition)
+			}
+		}
 		release()
 
 		source.produce("pay", 2, "d")
@@ -230,8 +236,10 @@ func TestFullSenderPausesTheSession(t *testing.T) {
 		c.reaches("pay", 0, 0)
 
 		release := w.net.Hold("copier", standby.Addr(1))
-		source.produce("pay", repeated(batches, 1<<20)...)
-		w.pause(5 * time.Second)
+		for range batches { // one at a time, because a backlog would end the session anyway
+			source.produce("pay", repeated(1, 1<<20)...)
+			w.pause(200 * time.Millisecond)
+		}
 		source.edit("pay", func(pay *kafkaTopic) {
 			if pay.fetched == 0 || pay.fetched == batches {
 				t.Errorf("the copier has fetched %d of %d batches, want a part of them", pay.fetched, batches)
