@@ -87,10 +87,10 @@ var storageBugs = []testedBug{
 		{"a.unrecorded = layout", ""},
 	}, "TestLayoutIsRepeatedAfterFullDisk"},
 	{"wal: a segment's sync omits its buffer", bufferFile, []edit{
-		{"SyncData() error {\n\tif err := f.release(); err != nil {", "SyncData() error {\n\tif err := error(nil); err != nil {"},
+		{"SyncData() error {\n\tif err := f.release(true); err != nil {", "SyncData() error {\n\tif err := error(nil); err != nil {"},
 	}, raftlogDir + "TestWALSurvivesEveryCrash"},
 	{"wal: a buffer has no reserved space", bufferFile, []edit{
-		{"f.Reserve(from, limit-from) != nil", "false"},
+		{"f.reserve(end, limit) != nil", "false"},
 	}, raftlogDir + "TestWALResumesAfterFullDisk"},
 	{"wal: a buffered append overtakes its vote", raftlogDir + "wal_buffer.go", []edit{
 		{"if votes || ", "if votes && false || "},

@@ -59,6 +59,9 @@ func (p Plan) Decompressors(cpus int) int {
 // WALBuffers sizes the buffers of appends that only the WAL has on disk.
 func (p Plan) WALBuffers() int64 { return p.allowance(32, 32*mib) }
 
+// DirectWrites sizes the buffers from which segments are written past the page cache.
+func (p Plan) DirectWrites() int64 { return p.allowance(32, 16*mib) }
+
 // PeerQueue sizes the queue of appends for each peer, and that of bulk notifications. The queues of
 // appends mostly share their entries.
 func (p Plan) PeerQueue() int64 { return p.allowance(12, 64*mib) }

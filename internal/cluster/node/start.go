@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -164,6 +165,10 @@ func (n *Node) openStorage(ctx context.Context) error {
 	events := raftlog.Events{Fatal: n.env.Fatal, Full: n.space.ReportFull}
 	n.flushers = raftlog.NewFlushers(flusherCount, n.dir.State, events)
 	n.flushers.SetPacer(n.dir.Pacer)
+	n.flushers.EnableDirect(seglog.DirectConfig{
+		MemoryBytes: n.cfg.Memory.DirectWrites(),
+		MayReserve:  func(bytes int64) bool { return n.space.SpendAbove(bytes, n.space.Margin()) },
+	})
 	return nil
 }
 

@@ -49,6 +49,8 @@ type Stats struct {
 	Reopened int64
 	// WAL describes the write-ahead log.
 	WAL raftlog.WALStats
+	// DirectBytes is the size of the entries that were written past the page cache.
+	DirectBytes int64
 	// Cleaner describes log compaction.
 	Cleaner cleaning.Stats
 	// Keys describes idempotency keys.
@@ -96,6 +98,7 @@ func (n *Node) Stats() Stats {
 		LinkResignations: n.resignations[raftgroup.LinkStall].Load(),
 		FlushDelay:       time.Duration(n.flushers.ExpectedDelay()) * tickInterval,
 		WAL:              n.flushers.WALStats(),
+		DirectBytes:      n.flushers.DirectBytes(),
 	}
 	v.Expired, v.Evicted = n.producers.Removed()
 	v.Resends = n.producers.Resends()

@@ -60,6 +60,17 @@ func (w *Writer) unpackMessages() {
 		w.responses = append(w.responses, m.GetResponses()...)
 	}
 	w.uncoveredBytes += w.size
+
+	// A consumer may come to the leader at any time, and ask for batches from a while ago.
+	if slices.ContainsFunc(w.responses, isLeadersAppend) {
+		w.log.segments.ExpectReads()
+	}
+}
+
+// isLeadersAppend reports whether a response is the one by which a leader acknowledges entries to
+// itself.
+func isLeadersAppend(r *pb.Message) bool {
+	return r.GetType() == pb.MsgAppResp && r.GetTo() == r.GetFrom()
 }
 
 // unpackEntries collects the entries of one message. next is the log's next index before them, and

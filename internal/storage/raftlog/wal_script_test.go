@@ -15,6 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -230,6 +231,7 @@ type walNode struct {
 	inject       func(errfs.Op) error
 	boot         [16]byte
 	segmentBytes int64
+	direct       bool // the groups write past the page cache
 	groups       []*walGroup
 
 	fs        vfs.FS
@@ -304,6 +306,11 @@ func (n *walNode) start(flushers int, cfg WALConfig) error {
 	n.flushers = NewFlushers(flushers, state, Events{Fatal: func(err error) { n.report(&n.fatal, err) }, Full: func(error) {}})
 	cfg.Warn = n.warn
 	n.flushers.EnableWAL(cfg)
+	if n.direct {
+		n.flushers.EnableDirect(seglog.DirectConfig{
+			MemoryBytes: 1 << 20, MayReserve: func(int64) bool { return true }, BytesMin: 300, CachedBytes: 1,
+		})
+	}
 	for _, g := range n.groups {
 		if err := g.open(); err != nil {
 			return err
@@ -575,6 +582,7 @@ func (c *walScript) run(steps int, onError func(error)) {
 func (c *walScript) restart() error {
 	c.begun, c.frameFull = map[string]bool{}, ""
 	cfg := tinyWAL(c.rng)
+	c.direct = cfg.LargeFlushBytes%2 == 0
 	if c.rng.IntN(10) == 0 {
 		cfg.Bytes = 0
 	}

@@ -19,7 +19,7 @@ func newBufferedFile(t *testing.T) *bufferedFile {
 	t.Helper()
 	file, err := vfstest.NewDisk(t, testDir).Create(testDir + "/buffered")
 	must(t, err)
-	return &bufferedFile{File: file}
+	return &bufferedFile{directFile: directFile{File: file}}
 }
 
 // sendAll returns n bytes at off as they arrive through SendAt.

@@ -32,6 +32,8 @@
 // them to readers. Sync makes them durable and writes their index records. End then returns the
 // recovery point, which the caller stores elsewhere and passes to Open.
 //
+// The large appends of a log that nobody reads go past the page cache (AllowDirect).
+//
 // A caller may instead make a copy of an append durable elsewhere (Stored), and sync later. After a
 // crash it writes the copies back before Open (Restore), or reads through them (Overlay).
 //
@@ -89,6 +91,9 @@
 //	      from its batch. The segment may exceed its limits by that batch. Such a batch may have
 //	      gaps: fewer records than offsets. Reads accept gaps anywhere, since they may start behind
 //	      the frame, and the checksum covers the record count.
+//	(L15) A direct write stays within reserved space. Around its entries it writes only the bytes
+//	      that its first block had, and zeros. It replaces the sync only if nothing else has changed
+//	      since the last one. Its failure counts as a failed fsync (direct_file.go).
 //
 // The appender assumes (L1) and (L2) for stored data and checks them for new entries. Open verifies
 // (L1) to (L4) for everything from OpenOptions.From on. Every read verifies what it returns,

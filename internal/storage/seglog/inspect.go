@@ -254,9 +254,9 @@ func (r *recovery) inspection() (Inspection, error) {
 	})
 	if len(i.Findings) == 0 && r.bad != nil {
 		s := r.segments[len(r.segments)-1]
-		size, err := s.file.Size()
+		size, err := r.window.endOfData(s.tail.position)
 		if err != nil {
-			return i, fmt.Errorf("stat segment: %w", err)
+			return i, fmt.Errorf("read segment %s: %w", s.name, err)
 		}
 		i.TornBytes = size - s.tail.position
 	}

@@ -40,6 +40,8 @@ type request struct {
 // frame, except between small batches with idempotency keys or share groups. Locate finds nothing at
 // or after limit or the end of the log, and returns ErrOutOfRange if from is below FirstOffset.
 func (l *Log) Locate(from, limit batch.Offset, maxBytes int, minOne bool, dst []Range) ([]Range, error) {
+	l.ExpectReads()
+
 	ranges := dst
 	err := l.retryRead(func() (err error) {
 		ranges, err = l.locate(request{from: from, limit: limit, maxBytes: maxBytes, minOne: minOne}, dst)

@@ -18,6 +18,7 @@ type modelDriver struct {
 	log *Log // nil while closed
 	// Limits for one append: the number of entries and the bytes per entry.
 	most, size int
+	direct     *Direct
 	expected
 }
 
@@ -44,7 +45,7 @@ type operation struct {
 }
 
 func newModelDriver(t testing.TB, seed uint64, cfg Config) *modelDriver {
-	u := &modelDriver{t: t, m: newEntryGen(seed), cfg: cfg, most: 9, size: 400}
+	u := &modelDriver{t: t, m: newEntryGen(seed), cfg: cfg, most: 9, size: 400, direct: newTestDirect(1)}
 	if cfg.SegmentEntries > 100 {
 		u.most, u.size = 250, 20
 	}
@@ -99,6 +100,10 @@ func (u *modelDriver) append() operation {
 	// a prefix may be written even on failure
 	u.entries = append(u.entries[:len(u.entries):len(u.entries)], some...)
 	return operation{fmt.Sprintf("append %d entries", len(some)), func() error {
+		// Direct writes and others take turns.
+		if u.log.AllowDirect(u.direct); len(some)%3 == 0 {
+			u.log.ExpectReads()
+		}
 		return u.log.Append(u.entries[u.log.LastIndex()-1:])
 	}}
 }

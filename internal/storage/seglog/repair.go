@@ -46,11 +46,14 @@ func (r *recovery) truncateTornTail() error {
 		return nil
 	}
 	s := r.segments[len(r.segments)-1]
-	size := r.window.size
+	size, err := r.window.endOfData(s.tail.position)
+	if err != nil {
+		return fmt.Errorf("read segment %s: %w", s.name, err)
+	}
 
 	// An interrupted write leaves one partial entry and an index that ends with the last valid
 	// entry. In any other case the tail may hold more, so it is quarantined.
-	partial, err := r.endsInside(s.tail.position)
+	partial, err := r.endsInside(s.tail.position, size)
 	if err != nil {
 		return fmt.Errorf("read segment %s: %w", s.name, err)
 	}
@@ -76,10 +79,10 @@ func (r *recovery) mayHaveBeenComplete(s *segment) bool {
 // isOutOfSpace reports whether err is a full disk that has left the files in a known state.
 func isOutOfSpace(err error) bool { return vfs.IsDiskFull(err) && !errors.Is(err, vfs.ErrSync) }
 
-// endsInside reports whether the segment in the window ends inside the entry that starts at
-// position at.
-func (r *recovery) endsInside(at int64) (bool, error) {
-	left := r.window.size - at
+// endsInside reports whether end is inside the entry that starts at position at of the segment in the
+// window.
+func (r *recovery) endsInside(at, end int64) (bool, error) {
+	left := end - at
 	b, err := r.window.at(at, min(left, prefixSize))
 	if err != nil || left < prefixSize {
 		return true, err

@@ -1,6 +1,7 @@
 package seglog
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
@@ -125,15 +126,33 @@ func (w *window) zerosFrom(pos int64) (bool, error) {
 		if err != nil || w.checkReadable(pos, pos+n) != nil {
 			return false, err
 		}
-		for _, c := range b {
-			if c != 0 {
-				return false, nil
-			}
+		if !isZeros(b) {
+			return false, nil
 		}
 		pos += n
 	}
 	return true, nil
 }
+
+// endOfData returns where the file ends without the whole blocks of zeros that it was extended by, but
+// at least from.
+func (w *window) endOfData(from int64) (int64, error) {
+	end := from
+	for pos := from; pos < w.size; {
+		next := min(blockEnd(pos+1), w.size)
+		b, err := w.at(pos, next-pos)
+		if err != nil {
+			return 0, err
+		}
+		if !isZeros(b) || w.checkReadable(pos, next) != nil {
+			end = next
+		}
+		pos = next
+	}
+	return end, nil
+}
+
+func isZeros(b []byte) bool { return bytes.Count(b, []byte{0}) == len(b) }
 
 // scanner reads and verifies the entries of one segment in order.
 type scanner struct {

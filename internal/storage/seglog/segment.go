@@ -69,7 +69,7 @@ func newSegment(dir string, at logPosition) *segment {
 }
 
 func (s *segment) setFile(file vfs.File) {
-	s.buffered = &bufferedFile{File: file}
+	s.buffered = &bufferedFile{directFile: directFile{File: file}}
 	s.file = s.buffered
 }
 

@@ -2,9 +2,9 @@ package seglog
 
 // This file frees the disk space that a sealed segment holds beyond its end.
 //
-// A buffer reserves such space, and XFS adds its own when a file grows, up to the file's size again.
-// XFS takes its part back from an idle file after some minutes, but never from a file that has had
-// a reservation. A truncation to the current size frees both.
+// Buffers and direct writes reserve such space, and XFS adds its own when a file grows, up to the
+// file's size again. XFS takes its part back from an idle file after some minutes, but never from a
+// file that has had a reservation. A truncation to the end of the entries frees both.
 
 // freeSpareSpace frees the space beyond the ends of the segment's files, which must be durable.
 //

@@ -44,6 +44,9 @@ func (f osFile) setDirect(on bool) (changed bool) {
 // ReadAt returns to the page cache if direct I/O rejects the alignment. If a page is unreadable, it
 // returns all bytes before that page.
 func (f osFile) ReadAt(p []byte, off int64) (int, error) {
+	f.cached.RLock()
+	defer f.cached.RUnlock()
+
 	n, err := f.File.ReadAt(p, off)
 	if errors.Is(err, unix.EINVAL) && f.setDirect(false) {
 		n, err = f.File.ReadAt(p, off)

@@ -163,6 +163,8 @@ type osFile struct {
 	*os.File
 	// allowsShortcuts is SyncShortcuts for the file system that holds this file.
 	allowsShortcuts func() bool
+	// cached is read-locked by the calls that need the page cache, and locked by WriteDirect.
+	cached *sync.RWMutex
 }
 
 func openFile(name string, flags int) (File, error) {
@@ -171,7 +173,7 @@ func openFile(name string, flags int) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return osFile{f, sync.OnceValue(func() bool { return allowsShortcuts(f) })}, nil
+	return osFile{f, sync.OnceValue(func() bool { return allowsShortcuts(f) }), new(sync.RWMutex)}, nil
 }
 
 func (f osFile) WriteVAt(bufs [][]byte, off int64) error {
@@ -224,6 +226,8 @@ func writeAll(bufs [][]byte, off int64, pwritev func(bufs [][]byte, off int64) (
 
 func (f osFile) SendAt(socket uintptr, off int64, n int) (sent int, err error) {
 	err = control(f.File, "sendfile", func(fd int) (err error) {
+		f.cached.RLock()
+		defer f.cached.RUnlock()
 		sent, err = socketWrite(func() (int, error) { return unix.Sendfile(int(socket), fd, new(off), n) })
 		return err
 	})
