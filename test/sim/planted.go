@@ -26,7 +26,7 @@ type bug interface {
 }
 
 func allBugs() (bugs []bug) {
-	for _, b := range slices.Concat(replicaBugs, sleepBugs, walBugs, flushBugs, freeingBugs) {
+	for _, b := range slices.Concat(replicaBugs, sleepBugs, walBugs, directBugs, flushBugs, freeingBugs) {
 		bugs = append(bugs, b)
 	}
 	for _, b := range testedBugs {

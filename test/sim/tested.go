@@ -17,7 +17,7 @@ type testedBug struct {
 	test       string // in the package of file, unless it follows a directory
 }
 
-var testedBugs = slices.Concat(rareBugs, storageBugs, testedFlushBugs, cleanerBugs, recoveryBugs, testedPacingBugs)
+var testedBugs = slices.Concat(rareBugs, storageBugs, testedDirectBugs, testedFlushBugs, cleanerBugs, recoveryBugs, testedPacingBugs)
 
 func (b testedBug) describe() (string, uint64) { return b.name, 1 }
 func (b testedBug) overlay() overlay           { return overlay{b.file: b.edits} }

@@ -42,6 +42,10 @@ type callFaults struct{ process *process }
 
 // Inject implements errfs.Injector.
 func (f callFaults) Inject(op errfs.Op) error {
+	if err := f.process.injectDirectFault(op); err != nil {
+		return err
+	}
+
 	n, w := f.process.node, f.process.node.world
 	needsSpace := slices.Contains([]errfs.Kind{errfs.OpCreate, errfs.OpWrite, errfs.OpAllocate}, op.Kind)
 	changes := needsSpace || slices.Contains([]errfs.Kind{errfs.OpTruncate, errfs.OpRename, errfs.OpRemove, errfs.OpSyncDir}, op.Kind)

@@ -79,6 +79,7 @@ type process struct {
 	unopened    map[raftid.Group]error
 	stateFaults stateFaults
 	wal         walWatch
+	direct      directWatch
 	sameBoot    bool
 	replayTo    raftid.Index // last committed entry of the metadata group at the start
 	broken      bool         // it is about to exit
@@ -221,6 +222,7 @@ func (p *process) open() error {
 	p.flushers = raftlog.NewFlushers(0, state, raftlog.Events{Fatal: p.fatal, Full: p.onDiskFull})
 	p.flushers.SetPacer(p.fs.pacer)
 	p.enableWAL()
+	p.enableDirect()
 	if bytes := int64(p.node.world.swarm.RoundBytes); bytes > 0 {
 		p.flushers.SetSteps(bytes/2, func() int64 { return bytes })
 	}

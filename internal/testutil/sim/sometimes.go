@@ -256,7 +256,7 @@ var Sometimes = slices.Concat([]string{
 	segmentsTrimmed,
 	passesDone, passesInterrupted, passesFailed, passesCrashed, marksLowered, readsWithheld, restoresAcross, ledAfterEntries, ledAfterPrefix,
 	stepCreate, stepPropose, stepApplied, stepRecord, stepReport, stepRetire, stepPatch,
-}, walSituations, callSituations, freeSituations, keySituations, topicSituations, txnSituations, shareSituations)
+}, walSituations, directSituations, callSituations, freeSituations, keySituations, topicSituations, txnSituations, shareSituations)
 
 func (w *world) countIf(situation string, reached bool) {
 	if reached {

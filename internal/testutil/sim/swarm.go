@@ -58,6 +58,8 @@ type Swarm struct {
 	WALFaults int
 	// FlushFaults is how many of 1,000 calls of the flushers fail, or are the first to find no space.
 	FlushFaults int
+	// DirectBytes, if not 0, is the size from which a write of a segment may be direct.
+	DirectBytes int64
 
 	// FreeUnitBytes, if not 0, is the step in which removed files are freed. Interrupt is the mean time
 	// between the faults that are aimed at such a step.
@@ -189,6 +191,7 @@ func draw(rng *rand.Rand, seed uint64) *Swarm {
 	}
 	s.freeing(seed)
 	s.flushFaults(seed)
+	s.directWrites(seed)
 	return s
 }
 
@@ -358,6 +361,9 @@ func (s *Swarm) String() string {
 	}
 	if s.FlushFaults > 0 {
 		text += fmt.Sprintf(", flush faults %d", s.FlushFaults)
+	}
+	if s.DirectBytes > 0 {
+		text += fmt.Sprintf(", direct writes from %d bytes", s.DirectBytes)
 	}
 	if s.FreeUnitBytes > 0 {
 		text += fmt.Sprintf(", files freed in steps of %d bytes", s.FreeUnitBytes)

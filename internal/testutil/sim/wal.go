@@ -155,8 +155,10 @@ func (p *process) stepFlushers() bool {
 		}
 	}
 	p.wal.stepping = true
+	direct := p.flushers.DirectBytes()
 	worked := p.flushers.StepAny(p.node.world.rng.IntN)
 	p.wal.stepping = false
+	p.node.world.countIf(directWritten, p.flushers.DirectBytes() > direct)
 	counts, before, now := p.node.world.counts, p.wal.stats, p.flushers.WALStats()
 	p.wal.stats = now
 	counts[walFrames] += int(now.Frames - before.Frames)
