@@ -29,7 +29,7 @@ const (
 // faults interrupt them. Short locks make the members of the share group lose theirs.
 var settings = []string{
 	"log.segment.bytes=262144", "log.segment.entries=500", "wal.bytes=4194304",
-	"log.cleaner.backoff.ms=500", "log.erase.interval.ms=5000",
+	"log.cleaner.backoff.ms=500", "log.retention.check.interval.ms=1000", "log.erase.interval.ms=5000",
 	"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3",
 	"group.share.min.record.lock.duration.ms=1000",
 }

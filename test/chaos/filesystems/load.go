@@ -42,10 +42,11 @@ func onTopic(name string) workload.Options {
 type load struct {
 	cluster   *cluster
 	compacted *compacted
+	large     *large
 	counters  map[string]*atomic.Int64 // of records, by what they count
 }
 
-// underLoad calls faults while the given workloads and that of the compacted topic are running. It
+// underLoad calls faults while the given workloads and those of two more topics are running. It
 // then stops them, and returns what their checkers have found. They also check after a failure,
 // because a lost record says more than its first symptom.
 func (c *cluster) underLoad(ctx context.Context, workloads []verify.Options, faults func(context.Context, *load) error) error {
@@ -56,8 +57,14 @@ func (c *cluster) underLoad(ctx context.Context, workloads []verify.Options, fau
 	if err != nil {
 		return err
 	}
-	l := &load{cluster: c, compacted: compacted, counters: map[string]*atomic.Int64{}}
-	l.counters["acknowledged in topic "+compactedTopic] = &compacted.acknowledged
+	large, err := newLarge(ctx, c)
+	if err != nil {
+		return err
+	}
+	l := &load{cluster: c, compacted: compacted, large: large, counters: map[string]*atomic.Int64{
+		"acknowledged in topic " + compactedTopic: &compacted.acknowledged,
+		"acknowledged in topic " + largeTopic:     &large.acknowledged,
+	}}
 
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
@@ -66,7 +73,7 @@ func (c *cluster) underLoad(ctx context.Context, workloads []verify.Options, fau
 	loading, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var running sync.WaitGroup
-	results := make(chan error, len(workloads)+1)
+	results := make(chan error, len(workloads)+2)
 	start := func(topic string, run func() error) {
 		running.Go(func() {
 			if err := run(); err != nil {
@@ -76,6 +83,7 @@ func (c *cluster) underLoad(ctx context.Context, workloads []verify.Options, fau
 		})
 	}
 	start(compactedTopic, func() error { return compacted.run(ctx, loading) })
+	start(largeTopic, func() error { return large.run(ctx, loading) })
 	for _, o := range workloads {
 		progress := new(workload.Progress)
 		l.counters["acknowledged in topic "+o.Topic.Name] = &progress.Acknowledged
@@ -108,7 +116,7 @@ func (c *cluster) underLoad(ctx context.Context, workloads []verify.Options, fau
 }
 
 // awaitProgress waits until each workload has handled more records. It then checks the
-// compacted topic, in which later records would hide a loss.
+// compacted and the large topic, in which later records or retention would hide a loss.
 func (l *load) awaitProgress(ctx context.Context) error {
 	before := map[string]int64{}
 	for what, count := range l.counters {
@@ -126,8 +134,10 @@ func (l *load) awaitProgress(ctx context.Context) error {
 		return err
 	}
 
-	_, err = l.compacted.check(ctx)
-	return err
+	if _, err = l.compacted.check(ctx); err != nil {
+		return err
+	}
+	return l.large.check(ctx)
 }
 
 // verify runs a workload of `oncemq verify` until loading ends, and fails unless it passes.

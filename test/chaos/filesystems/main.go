@@ -6,7 +6,8 @@
 //	go run ./test/chaos/filesystems --planted
 //
 // Each node has a file system of its own, in an image file on a loop device. The workloads of
-// `oncemq verify` and a producer of a compacted topic run throughout. A run fails if:
+// `oncemq verify`, and producers of a compacted topic and of large batches, run throughout. A run
+// fails if:
 //
 //  1. A workload's checker finds a violation, or cannot reach a verdict.
 //  2. A workload does not resume after a fault, or the replicas do not get back in sync.
