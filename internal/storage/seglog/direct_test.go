@@ -335,7 +335,7 @@ func TestDirectWriteForgetsTruncatedBytes(t *testing.T) {
 	must(t, err)
 	m := fileModel{file: &bufferedFile{directFile: directFile{File: file}}}
 	m.file.direct.Store(newTestDirect(1))
-	must(t, m.append([]byte("a deleted payment")))
+	must(t, errors.Join(m.append(make([]byte, 100)), m.append([]byte("a deleted payment"))))
 
 	must(t, errors.Join(m.file.Truncate(1), m.file.Truncate(int64(len(m.want)))))
 	clear(m.want[1:])
