@@ -322,6 +322,9 @@ func (b *clientsBench) withAPI(ctx context.Context, s *session, binary string, c
 	if b.login {
 		cfg.Args, cfg.Set = []string{"--http-auth"}, []string{"super.users=User:ANONYMOUS"}
 	}
+	if b.login && count > 1 {
+		cfg.Args = append(cfg.Args, "--peer-tls=off") // as without --login; the nodes share a machine
+	}
 
 	return s.withNodes(ctx, cfg, func(n *nodes) error {
 		password := filepath.Join(n.dir, "password")
