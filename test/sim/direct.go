@@ -32,11 +32,14 @@ var testedDirectBugs = []testedBug{
 		{"f.durable = false\n\tif f.Allocate(", "if f.Allocate("},
 	}, "TestSyncIsSkippedOnlyAfterSyncedWrite"},
 	{"direct: a write has no reserved space", directFile, []edit{
-		{" || f.reserve(from, to) != nil", ""},
+		{"err := f.Reserve(from, to-from)", "var err error"},
 	}, "TestWriteFallsBackToPageCache"},
 	{"direct: a failed write may be retried", directFile, []edit{
 		{"%w: %w\", vfs.ErrSync, err)", "%w\", err)"},
 	}, "TestFailedDirectWriteIsPermanent"},
+	{"direct: a roll makes a scrub find corruption", "internal/storage/seglog/scan.go", []edit{
+		{"case int64(read) < needed:", "case true:"},
+	}, "TestRollDuringScrubIsNoCorruption"},
 	{"direct: a write races with a patch", "internal/storage/seglog/direct.go", []edit{
 		{" || l.corrupt.Load()", ""},
 	}, "TestWriteFallsBackToPageCache"},

@@ -63,8 +63,13 @@ func (f *directFile) extend(d *Direct, from, to int64) bool {
 		return true
 	}
 
-	to = blockEnd(to + min(to/aheadDivisor, aheadBytesMax))
-	if !d.cfg.MayReserve(to-max(from, f.extended)) || f.reserve(from, to) != nil {
+	// The write's own space comes first, so that MayReserve counts nothing where reservations fail.
+	if f.reserve(from, to) != nil {
+		return false
+	}
+	ahead := min(to/aheadDivisor, aheadBytesMax)
+	to = blockEnd(to + ahead)
+	if !d.cfg.MayReserve(ahead) || f.reserve(from, to) != nil {
 		return false
 	}
 

@@ -388,6 +388,53 @@ func TestRollFreesSpaceAheadOfDirectWrites(t *testing.T) {
 	}
 }
 
+// A start gives back the space ahead of direct writes, also that of a roll whose truncation has failed.
+func TestOpenFreesSpaceAheadOfDirectWrites(t *testing.T) {
+	disk, gen := vfstest.NewDisk(t, testDir), newEntryGen(9)
+	l := newDirectLog(t, errfs.Wrap(disk, errfs.On(errfs.OpTruncate, errfs.EIO)), newTestDirect(1))
+	entries := []Entry{gen.batch(1, 5000), gen.batch(1, 5000)}
+	must(t, errors.Join(l.Append(entries[:1]), l.Roll(), l.Append(entries[1:]), l.Sync()))
+
+	again, _ := open(t, testConfig(disk.KillClone()), OpenOptions{RecoveryPoint: l.End()})
+	for k, s := range again.segments {
+		if !l.segments[k].endsInZeros() || s.endsInZeros() {
+			t.Errorf("segment %d must end in zeros before Open, and not after it", k)
+		}
+	}
+	check(t, again, entries, gen.rng)
+}
+
+func TestNoSpaceIsCountedWithoutReservations(t *testing.T) {
+	d := newTestDirect(1)
+	d.cfg.MayReserve = func(bytes int64) bool { t.Errorf("%d bytes were counted", bytes); return true }
+	l := newDirectLog(t, vfstest.NewDisk(t, testDir), d)
+	l.active().buffered.File = copyingFile{l.active().buffered.File}
+	must(t, l.Append([]Entry{newEntryGen(10).batch(1, 1000)}))
+}
+
+// A roll removes the zeros after the entries, into which a scan reads ahead. It comes before each read
+// of a scrub in turn.
+func TestRollDuringScrubIsNoCorruption(t *testing.T) {
+	for rollAt, reads := 1, 1; rollAt <= reads; rollAt++ {
+		gen := newEntryGen(11)
+		l := newDirectLog(t, vfstest.NewDisk(t, testDir), newTestDirect(1))
+		for range 10 {
+			must(t, l.Append([]Entry{gen.batch(1, 64<<10)}))
+		}
+
+		reads = 0
+		err := l.Scrub(l.FirstIndex(), func(int) error {
+			if reads++; reads == rollAt {
+				return l.Roll()
+			}
+			return nil
+		})
+		if err != nil || l.Corrupt() {
+			t.Errorf("Scrub with a roll before read %d = %v, and marked the log = %t", rollAt, err, l.Corrupt())
+		}
+	}
+}
+
 // Scrub and Patch open the files by name.
 func TestScrubAndPatchAfterDirectWrites(t *testing.T) {
 	entries := newEntryGen(8).randomEntries(30, 200)

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"math"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
@@ -51,12 +52,28 @@ func (w *window) at(pos, n int64) ([]byte, error) {
 		w.part = buf[:old]
 
 		w.part = w.part[:min(int64(cap(w.part)), w.size-pos)]
-		if err := readFull(w.file, w.part[old:], pos+int64(old)); err != nil {
+		if err := w.fill(old, n); err != nil {
 			w.part = w.part[:old]
 			return nil, err
 		}
 	}
 	return w.part[pos-w.pos:][:n:n], nil
+}
+
+// fill reads w.part from byte from on. Only its first needed bytes must still exist, because a roll
+// may have removed the zeros after the entries since the window was opened.
+func (w *window) fill(from int, needed int64) error {
+	n, err := w.file.ReadAt(w.part[from:], w.pos+int64(from))
+	switch read := from + n; {
+	case read == len(w.part):
+	case err != io.EOF:
+		return err
+	case int64(read) < needed:
+		return io.ErrUnexpectedEOF
+	default:
+		w.part = w.part[:read]
+	}
+	return nil
 }
 
 // open points the window at file, reusing the buffer. It reads at least readBytes at a time.

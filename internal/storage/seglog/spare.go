@@ -1,6 +1,6 @@
 package seglog
 
-// This file frees the disk space that a sealed segment holds beyond its end.
+// This file frees the disk space that a segment holds beyond its end.
 //
 // Buffers and direct writes reserve such space, and XFS adds its own when a file grows, up to the
 // file's size again. XFS takes its part back from an idle file after some minutes, but never from a
@@ -22,13 +22,26 @@ func (s *segment) hasSpareSpace() bool {
 	return err == nil && allocated > s.tail.position+s.tail.position/64+2*pageBytes
 }
 
-// freeSpareSpace frees what a crash or an earlier release has left in the sealed segments. It skips
-// the others, because a truncated file is synced before its handle is closed.
+// endsInZeros reports whether the segment file goes on after its entries, as it does after direct
+// writes.
+func (s *segment) endsInZeros() bool {
+	size, err := s.file.Size()
+	return err == nil && size > s.tail.position
+}
+
+// freeSpareSpace frees what a crash or an earlier release has left in the sealed segments, and the space
+// ahead of direct writes in the active one. It skips the others, because a truncated file is synced
+// before its handle is closed.
 func (r *recovery) freeSpareSpace() error {
-	for _, s := range r.segments[:len(r.segments)-1] {
-		if s.hasSpareSpace() {
+	last := len(r.segments) - 1
+	for _, s := range r.segments[:last] {
+		if s.hasSpareSpace() || s.endsInZeros() {
 			s.freeSpareSpace()
 		}
+	}
+
+	if s := r.segments[last]; s.endsInZeros() {
+		_ = s.file.Truncate(s.tail.position) // as for a sealed one
 	}
 	return nil
 }
