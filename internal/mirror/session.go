@@ -109,8 +109,8 @@ func (s *session) completeIncremental(requested []*stream, f *recordclient.Fetch
 	got := s.complete(streams, f, resp, nil)
 
 	// A partition that the response leaves out has no records, and the same offsets as before. Its
-	// place in the broker's order is unknown, so it has had room for certain only in an empty
-	// response.
+	// place in the broker's order is unknown, so only an empty response proves that there was room for
+	// its records.
 	for i, omitted := range streams {
 		if r := &got.reads[i]; errors.Is(r.Err, adminclient.ErrMissingResult) {
 			r.Err = nil

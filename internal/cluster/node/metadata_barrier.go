@@ -20,8 +20,8 @@ import (
 // acknowledging records, and delete them when it returns. Its lease limits that to 5 s after the
 // commit. So the node that reports the deletion waits until each peer has either applied it, which
 // normally takes one round trip, or cannot hold a lease from before it. Creating a topic of the
-// same name, changing a topic's idempotency keys, adding partitions to a topic whose keys hold in all
-// of them, and promoting a mirror wait in the same way.
+// same name, changing a topic's idempotency keys, adding partitions to a topic with
+// dedup.scope=topic, and promoting a mirror wait in the same way.
 //
 // The metadata leader knows when each node last asked for a lease, so a node that has been down for
 // longer than a lease delays nothing. Without that knowledge, the lease counts from the commit.
