@@ -54,9 +54,13 @@ func TestFollowersServeWhatTheyWroteDirectly(t *testing.T) {
 	leaderOf(t, c, topic, leader)
 
 	got := runKcat(t, nil, "-C", "-e", "-q", "-b", c.Addr(followers[0]), "-t", topic.Name, "-f", "%s")
-	if want := bytes.Join(values, nil); string(got) != string(want) {
+	if want := bytes.Join(values, nil); !bytes.Equal(got, want) {
 		t.Errorf("kcat read %d bytes that differ from the %d acknowledged ones", len(got), len(want))
 	}
+
+	noError(t, c.Start(leader))
+	awaitNodes(t, c)
+	awaitFullISR(t, c, topic)
 }
 
 // A consumer that reads from a follower would otherwise get each batch from the disk.
