@@ -210,8 +210,12 @@ func (r *commandRun) producer(ctx context.Context, subject string, configs map[s
 func (r *commandRun) produceBare(ctx context.Context) (sample, error) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 
-	in, inErr := os.Open(r.input)
+	in, err := os.Open(r.input)
+	if err != nil {
+		return nil, err
+	}
 	defer in.Close()
+
 	client, err := r.nodes.endpoint().newClient(kgo.DefaultProduceTopic(r.topic()))
 	if err != nil {
 		return nil, err
@@ -230,7 +234,7 @@ func (r *commandRun) produceBare(ctx context.Context) (sample, error) {
 			return record
 		})
 	})
-	return sample{cpuPerRecord: micros(used) / float64(r.lines)}, errors.Join(inErr, err, lines.Err())
+	return sample{cpuPerRecord: micros(used) / float64(r.lines)}, errors.Join(err, lines.Err())
 }
 
 func (r *commandRun) topic() string { return fmt.Sprint("lines-", r.topics) }
