@@ -119,7 +119,7 @@ func putNode(s scrape.Sink, n *node.Node) {
 	s.Gauge("oncemq_disk_waiting_partitions", float64(v.Parked), "Partitions with accepted batches that are waiting for disk space.")
 	s.Counter("oncemq_disk_full_reopens_total", float64(v.Reopened), "Replicas that were reopened to give up unacknowledged batches that did not fit on the disk.")
 	s.Gauge("oncemq_disk_freeing_bytes", float64(v.DiskFreeing), "Size of the deleted files whose space the node is still freeing in steps.")
-	s.Counter("oncemq_disk_direct_written_bytes_total", float64(v.DirectBytes), "Bytes of partitions that were written past the page cache, because nobody was reading that replica.")
+	s.Counter("oncemq_disk_direct_written_bytes_total", float64(v.DirectBytes), "Bytes of large appends that followers wrote past the page cache.")
 
 	s.Gauge("oncemq_wal_bytes", float64(v.WAL.Bytes), "Size of the write-ahead log's files, which grow on demand up to wal.bytes.")
 	s.Counter("oncemq_wal_bypasses_total", float64(v.WAL.Bypassed), "Small flushes that synced their own segment because the write-ahead log had no space.")
