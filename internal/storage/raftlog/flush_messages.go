@@ -63,7 +63,7 @@ func (w *Writer) unpackMessages() {
 
 	// A consumer may come to the leader at any time, and ask for batches from a while ago.
 	if slices.ContainsFunc(w.responses, isLeadersAppend) {
-		w.log.segments.ExpectReads()
+		w.log.segments.UsePageCache()
 	}
 }
 

@@ -180,9 +180,9 @@ func TestZeroedEntryIsNoEndOfDirectLog(t *testing.T) {
 
 func TestReadLogWritesThroughPageCache(t *testing.T) {
 	for name, read := range map[string]func(*Log){
-		"ExpectReads": (*Log).ExpectReads,
-		"Locate":      func(l *Log) { _, _ = l.Locate(l.NextOffset(), l.NextOffset(), 1, true, nil) },
-		"Entry":       func(l *Log) { _, _ = l.Entry(l.LastIndex()) },
+		"UsePageCache": (*Log).UsePageCache,
+		"Locate":       func(l *Log) { _, _ = l.Locate(l.NextOffset(), l.NextOffset(), 1, true, nil) },
+		"Entry":        func(l *Log) { _, _ = l.Entry(l.LastIndex()) },
 	} {
 		d, gen := newTestDirect(1), newEntryGen(3)
 		d.cfg.CachedBytes = 1500

@@ -78,7 +78,7 @@ func (l *Log) frameIndexes(kind Kind, from batch.Offset, last raftid.Index, limi
 // returns ErrOutOfRange unless the log has the whole range.
 func (l *Log) Entries(from, to raftid.Index, maxBytes int64) ([]Entry, error) {
 	invariant.Check(from < to, "read of empty entry range [%d, %d) in log %s", from, to, l.cfg.Dir)
-	l.ExpectReads()
+	l.UsePageCache()
 
 	var entries []Entry
 	err := l.retryRead(func() (err error) {

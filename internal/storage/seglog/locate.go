@@ -40,7 +40,7 @@ type request struct {
 // frame, except between small batches with idempotency keys or share groups. Locate finds nothing at
 // or after limit or the end of the log, and returns ErrOutOfRange if from is below FirstOffset.
 func (l *Log) Locate(from, limit batch.Offset, maxBytes int, minOne bool, dst []Range) ([]Range, error) {
-	l.ExpectReads()
+	l.UsePageCache()
 
 	ranges := dst
 	err := l.retryRead(func() (err error) {

@@ -102,7 +102,7 @@ func (u *modelDriver) append() operation {
 	return operation{fmt.Sprintf("append %d entries", len(some)), func() error {
 		// Direct writes and others take turns.
 		if u.log.AllowDirect(u.direct); len(some)%3 == 0 {
-			u.log.ExpectReads()
+			u.log.UsePageCache()
 		}
 		return u.log.Append(u.entries[u.log.LastIndex()-1:])
 	}}
