@@ -38,7 +38,7 @@ func testFaults(ctx context.Context, c *cluster) error {
 		round = append(round, noInodes)
 	}
 	rng := c.Rand(0)
-	var cuts, fills, direct int
+	var cuts, fills int
 
 	err := c.underLoad(ctx, verifyWorkloads, func(ctx context.Context, l *load) error {
 		for number := range c.rounds {
@@ -48,12 +48,8 @@ func testFaults(ctx context.Context, c *cluster) error {
 				if (number+i)%2 == 0 {
 					nodes = nodes[:1]
 				}
-				written, err := c.directBytes(ctx)
-				if err != nil {
+				if err := c.awaitDirectWrites(ctx); err != nil {
 					return err
-				}
-				if written > 0 {
-					direct++
 				}
 				if err := c.inject(ctx, round[i], nodes, rng); err != nil {
 					return fmt.Errorf("%s: %w", round[i].name, err)
@@ -78,12 +74,7 @@ func testFaults(ctx context.Context, c *cluster) error {
 	if err := c.stopAndCheck(ctx); err != nil {
 		return err
 	}
-
-	// Only followers write directly, and only where the file system does not copy on write.
-	if want := len(c.disks) > 1 && !c.kind.checksumsData; (direct > 0) != want {
-		return fmt.Errorf("%d faults followed direct writes, but direct writes are expected = %t", direct, want)
-	}
-	c.logf("PASSED: %d power cuts and %d full disks, %d of the faults after direct writes", cuts, fills, direct)
+	c.logf("PASSED: %d power cuts and %d full disks", cuts, fills)
 	return nil
 }
 

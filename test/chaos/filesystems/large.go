@@ -5,6 +5,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -130,15 +131,23 @@ func checkLargeBatches(fetched []byte, next int64) (int64, error) {
 	return next, nil
 }
 
-// directBytes returns how much the running nodes have written directly.
-func (c *cluster) directBytes(ctx context.Context) (sum float64, _ error) {
-	for node := range c.disks {
-		metrics, err := c.brokers.Node(node).Metrics(ctx)
-		if err != nil {
-			return 0, err
-		}
-		written, _ := metrics.Sum("oncemq_disk_direct_written_bytes_total")
-		sum += written
+// awaitDirectWrites waits until a running node has written directly, if any can. Only followers do, and
+// only where the file system does not copy on write.
+func (c *cluster) awaitDirectWrites(ctx context.Context) error {
+	if len(c.disks) == 1 || c.kind.checksumsData {
+		return nil
 	}
-	return sum, nil
+
+	return c.Await(ctx, "direct writes", func(ctx context.Context) error {
+		for node := range c.disks {
+			metrics, err := c.brokers.Node(node).Metrics(ctx)
+			if err != nil {
+				return err
+			}
+			if written, _ := metrics.Sum("oncemq_disk_direct_written_bytes_total"); written > 0 {
+				return nil
+			}
+		}
+		return errors.New("no node has written directly")
+	})
 }
