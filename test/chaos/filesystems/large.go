@@ -5,7 +5,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -131,23 +130,25 @@ func checkLargeBatches(fetched []byte, next int64) (int64, error) {
 	return next, nil
 }
 
-// awaitDirectWrites waits until a running node has written directly, if any can. Only followers do, and
-// only where the file system does not copy on write.
+// awaitDirectWrites waits until a running node has written directly. Only followers may, and only where
+// the file system does not copy on write. Elsewhere it fails if a node has.
 func (c *cluster) awaitDirectWrites(ctx context.Context) error {
-	if len(c.disks) == 1 || c.kind.checksumsData {
-		return nil
-	}
+	want := len(c.disks) > 1 && !c.kind.checksumsData
 
-	return c.Await(ctx, "direct writes", func(ctx context.Context) error {
+	return c.Await(ctx, "the expected direct writes", func(ctx context.Context) error {
+		var sum float64
 		for node := range c.disks {
 			metrics, err := c.brokers.Node(node).Metrics(ctx)
 			if err != nil {
 				return err
 			}
-			if written, _ := metrics.Sum("oncemq_disk_direct_written_bytes_total"); written > 0 {
-				return nil
-			}
+			written, _ := metrics.Sum("oncemq_disk_direct_written_bytes_total")
+			sum += written
 		}
-		return errors.New("no node has written directly")
+
+		if (sum > 0) != want {
+			return fmt.Errorf("%v bytes were written directly, but direct writes are expected = %t", sum, want)
+		}
+		return nil
 	})
 }
