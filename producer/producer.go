@@ -206,9 +206,6 @@ func (r *recipient) call(receipt Receipt, err error) {
 
 // send is the state of one record, from Send or SendAsync until its result is delivered.
 type send struct {
-	// Context never ends. It makes a send the context of its own record, which leads back to it.
-	context.Context
-
 	record      kgo.Record
 	payload     *payload // has the bytes of record
 	bytes       int      // of the key, value and headers
@@ -233,10 +230,18 @@ type send struct {
 	duplicate, conflict, conflictUnknown bool // as in Receipt
 }
 
-// sends holds zeroed sends, whose allocation would dominate the cost of a small record.
-var sends = sync.Pool{New: func() any { return new(send) }}
+// sends holds zeroed sends, whose allocation would dominate the cost of a small record. The context
+// of each one's record leads back to it. That context never changes, because franz-go may still use
+// it after the record has finished.
+var sends = sync.Pool{New: func() any {
+	s := new(send)
+	s.record.Context = context.WithValue(context.Background(), sendKey{}, s)
+	return s
+}}
 
-func sendOf(r *kgo.Record) *send { return r.Context.(*send) }
+type sendKey struct{}
+
+func sendOf(r *kgo.Record) *send { return r.Context.Value(sendKey{}).(*send) }
 
 // partitionName returns the partition of a record that franz-go has finished.
 func (s *send) partitionName() partitionName {
@@ -245,7 +250,7 @@ func (s *send) partitionName() partitionName {
 
 // release recycles a send whose result has been delivered.
 func (s *send) release() {
-	*s = send{}
+	*s = send{record: kgo.Record{Context: s.record.Context}}
 	sends.Put(s)
 }
 

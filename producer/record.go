@@ -1,7 +1,6 @@
 package producer
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -120,7 +119,6 @@ func newSend(config *producerconfig.Config, r *Record, keys *keyView) (*send, er
 			fmt.Sprintf("the idempotency key has %d bytes, and dedup.scope=topic allows %d", len(r.IdempotencyKey), wire.TopicKeyBytesMax))
 	}
 	s := sends.Get().(*send)
-	s.Context, s.record.Context = context.Background(), s
 	s.partition, s.bytes = unknown, len(r.Key)+len(r.Value)
 	s.record.Topic, s.record.Partition = r.Topic, unknown
 	s.record.Key, s.record.Value, s.record.Timestamp = r.Key, r.Value, r.Timestamp
