@@ -4,6 +4,7 @@ package node_test
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -100,10 +101,20 @@ func (c *spaceCluster) appendPartialEntry(nodeID int32) {
 	if err != nil {
 		c.T.Fatal(err)
 	}
-	size, err := file.Size()
-	if err == nil {
-		_, err = file.WriteAt(nodetest.SubmissionOf(c.T, c.id, c.next, nil, nodetest.Text16KiB).Batch[:100], size)
+
+	// After direct writes, zeros follow the last entry. Each entry begins with an offset and a length.
+	var end int64
+	for {
+		var prefix [12]byte
+		_, err := file.ReadAt(prefix[:], end)
+		length := binary.BigEndian.Uint32(prefix[8:])
+		if err != nil || length == 0 {
+			break
+		}
+		end += int64(len(prefix)) + int64(length)
 	}
+
+	_, err = file.WriteAt(nodetest.SubmissionOf(c.T, c.id, c.next, nil, nodetest.Text16KiB).Batch[:100], end)
 	if err = errors.Join(err, file.Close()); err != nil {
 		c.T.Fatal(err)
 	}
