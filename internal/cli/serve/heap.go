@@ -66,7 +66,7 @@ func followOffHeap(stop <-chan struct{}, changed func(offHeap int64)) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	var released int64 // withheld at the last release, or less since
-	var offHeap int64
+	var reported int64
 	for current := configured; ; {
 		select {
 		case <-stop:
@@ -75,9 +75,13 @@ func followOffHeap(stop <-chan struct{}, changed func(offHeap int64)) {
 		case <-ticker.C:
 		case <-offheap.Grown():
 		}
-		if mapped := offheap.MappedBytes(); mapped != offHeap {
-			offHeap = mapped
-			changed(offHeap)
+
+		// Buffers count toward the memory limit, but take no garbage away: they exist under load,
+		// when more collections would cost the most.
+		offHeap := offheap.MappedBytes()
+		if all := offHeap + offheap.BufferBytes(); all != reported {
+			reported = all
+			changed(all)
 		}
 		if configured <= 0 {
 			continue

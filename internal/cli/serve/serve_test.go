@@ -109,12 +109,15 @@ func TestArraysOutsideTheHeapLowerTheRuntimeLimit(t *testing.T) {
 	stop, limits := make(chan struct{}), make(chan int64, 2)
 	defer close(stop)
 	go followOffHeap(stop, func(offHeap int64) { limits <- memlimit.Plan{Limit: 1000 << 20}.Runtime(offHeap) })
-	array, err := offheap.New(10 << 20)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer array.Free()
-	if got := <-limits; got != 850<<20 {
-		t.Errorf("limit = %d, want 850 MiB", got)
+
+	for i, allocate := range []func(int) (offheap.Array, error){offheap.New, offheap.NewBuffer} {
+		array, err := allocate(10 << 20)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer array.Free()
+		if got, want := <-limits, int64(850-10*i)<<20; got != want {
+			t.Errorf("limit = %d, want %d", got, want)
+		}
 	}
 }

@@ -98,7 +98,7 @@ func (f *directFile) appendDirectly(bufs [][]byte, off int64, syncFollows bool) 
 	}
 	defer d.returnBuffer(staging)
 
-	head := staging[:before]
+	head := staging.bytes[:before]
 	if !f.extend(d, off, off+size) || !f.readHead(head, off) {
 		return false, nil
 	}

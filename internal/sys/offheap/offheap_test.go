@@ -8,7 +8,7 @@ import (
 )
 
 func TestArrayIsZeroedAndKeepsItsStartWhenShrunk(t *testing.T) {
-	for _, n := range []int{3, mappedBytesMin - 1, mappedBytesMin, 1<<20 + 1} {
+	for _, n := range []int{3, MappedBytesMin - 1, MappedBytesMin, 1<<20 + 1} {
 		a, err := New(n)
 		if err != nil || !bytes.Equal(a.Bytes, make([]byte, n)) {
 			t.Fatalf("New(%d) = %d bytes, %v; want zeros", n, len(a.Bytes), err)
