@@ -17,13 +17,9 @@ import (
 
 // withBareWAL calls measure with count new processes of test/bench/barewal, of which one leads.
 func (s *session) withBareWAL(ctx context.Context, count, partitions int, measure func(endpoint) (sample, error)) (_ sample, err error) {
-	binary := filepath.Join(s.dir, "barewal")
-	if _, err := os.Stat(binary); err != nil {
-		build := exec.CommandContext(ctx, "go", "build", "-o", binary, "github.com/oncemq/oncemq/test/bench/barewal")
-		if out, err := build.CombinedOutput(); err != nil {
-			return nil, fmt.Errorf("build barewal: %w\n%s", err, out)
-		}
-		s.syncDisk()
+	binary, err := s.buildReference(ctx, "barewal")
+	if err != nil {
+		return nil, err
 	}
 
 	var all endpoint

@@ -16,7 +16,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -182,8 +181,8 @@ func (r *commandRun) run(ctx context.Context, printsLines bool, binary string, a
 	return sample{cpuPerRecord: micros(used) / float64(r.lines), elapsedTime: took.Seconds()}, nil
 }
 
-// onNewTopic returns a contender that first replaces the topic.
-func (r *commandRun) onNewTopic(ctx context.Context, subject string, configs map[string]string, run func() (sample, error)) contender {
+// producer returns a contender that sends the input to a new topic, whose name follows args.
+func (r *commandRun) producer(ctx context.Context, subject string, configs map[string]string, binary string, args ...string) contender {
 	return contender{subject, func() (sample, error) {
 		e, previous := r.nodes.endpoint(), r.topic()
 		if r.topics++; r.topics > 1 {
@@ -194,47 +193,8 @@ func (r *commandRun) onNewTopic(ctx context.Context, subject string, configs map
 		if _, err := e.createTopic(ctx, r.topic(), clientPartitions, configs); err != nil {
 			return nil, err
 		}
-		return run()
-	}}
-}
-
-// producer sends the input to a new topic, whose name follows args.
-func (r *commandRun) producer(ctx context.Context, subject string, configs map[string]string, binary string, args ...string) contender {
-	return r.onNewTopic(ctx, subject, configs, func() (sample, error) {
 		return r.run(ctx, false, binary, append(args, r.topic(), "-z", r.codec)...)
-	})
-}
-
-// produceBare is the least that a command on franz-go does: it passes each line on, on one CPU, and
-// checks nothing. It does not compress.
-func (r *commandRun) produceBare(ctx context.Context) (sample, error) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-
-	in, err := os.Open(r.input)
-	if err != nil {
-		return nil, err
-	}
-	defer in.Close()
-
-	client, err := r.nodes.endpoint().newClient(kgo.DefaultProduceTopic(r.topic()))
-	if err != nil {
-		return nil, err
-	}
-	defer client.Close()
-
-	lines := bufio.NewScanner(in)
-	lines.Buffer(make([]byte, 64<<10), mib)
-	used, err := endpoint{pids: []int{os.Getpid()}}.cpuDuring(func() error {
-		return produceAll(ctx, client, r.lines, func(int) *kgo.Record {
-			lines.Scan()
-			record := kgo.SliceRecord(bytes.Clone(lines.Bytes()))
-			if r.keys {
-				record.Key, record.Value, _ = bytes.Cut(record.Value, []byte(":"))
-			}
-			return record
-		})
-	})
-	return sample{cpuPerRecord: micros(used) / float64(r.lines)}, errors.Join(err, lines.Err())
+	}}
 }
 
 func (r *commandRun) topic() string { return fmt.Sprint("lines-", r.topics) }
@@ -255,8 +215,12 @@ func (r *commandRun) producers(ctx context.Context) []contender {
 
 func (b *clientsBench) produce(in lineInput) func(*session, context.Context, values) error {
 	return b.compare(in.line, func(ctx context.Context, r *commandRun) ([]contender, error) {
-		bare := r.onNewTopic(ctx, bareClient, nil, func() (sample, error) { return r.produceBare(ctx) })
-		return append(r.producers(ctx), bare), nil
+		args := []string{"-t"}
+		if r.keys {
+			args = []string{"-K", ":", "-t"}
+		}
+		bare, err := r.buildReference(ctx, "bareproducer")
+		return append(r.producers(ctx), r.producer(ctx, bareClient, nil, bare, args...)), err
 	})
 }
 

@@ -11,6 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
+// warmUpReads lets Kafka's JIT compile the code that serves old records.
+const warmUpReads = 6
+
 // agedTopic is a topic that a consumer reads once.
 type agedTopic struct {
 	topic   string
@@ -20,8 +23,9 @@ type agedTopic struct {
 // measureBehind measures a consumer whose records were written some time ago.
 //
 // Every round has a topic of its own, since a second read would find what the first has cached. All
-// topics are written first, so that the row waits only once. One more topic is never read. It
-// stands for the records that were written since, and replaces the others in a broker's own cache.
+// topics are written first, so that the row waits only once. One more topic stands for the
+// records that were written since. It replaces the others in a broker's own cache, and is read for a
+// warm-up.
 //
 // The page cache stays as each broker left it. A broker that writes through it can serve such a
 // consumer from memory, and evicting the files would hide that advantage. Under a memory limit, the
@@ -52,6 +56,12 @@ func (b *loadSuite) measureBehind(ctx context.Context, s *session, v values, l l
 
 	var contenders []contender
 	for i, c := range clusters {
+		for range warmUpReads {
+			if _, err := c.catchUp(ctx, topics[i][s.cfg.rounds].topic, records); err != nil {
+				return fmt.Errorf("%s: warm up: %w", brokers[i].subject, err)
+			}
+		}
+
 		round := -1
 		contenders = append(contenders, contender{brokers[i].subject, func() (sample, error) {
 			// All subjects wait for the round's newest topic, so that their runs are close

@@ -38,9 +38,12 @@ func (c *loadCluster) write(ctx context.Context, l load, topic string, records i
 
 // growWAL brings the WAL of new nodes to the size that it keeps under load, which is about a MiB
 // for each partition, up to 5/8 of wal.bytes. Until then, a node prepares files and makes few
-// checkpoints.
+// checkpoints. It returns once the nodes are done with that burst.
 func (c *loadCluster) growWAL(ctx context.Context, topic string, partitions int) error {
-	return c.write(ctx, wideLoad, topic, int64(min(partitions, 160))*mib/recordBytes)
+	if err := c.write(ctx, wideLoad, topic, int64(min(partitions, 160))*mib/recordBytes); err != nil {
+		return err
+	}
+	return c.settle(ctx)
 }
 
 // brokers returns the subjects that get a load on count nodes.

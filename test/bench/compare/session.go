@@ -10,6 +10,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"syscall"
 	"time"
@@ -101,6 +102,21 @@ func (s *session) measure(ctx context.Context, r row) (result, error) {
 	res.StolenPercent = after.stolenPercent(before)
 	res.Failed = false
 	return res, nil
+}
+
+// buildReference returns the binary of a program in test/bench, which it builds on first use.
+func (s *session) buildReference(ctx context.Context, name string) (binary string, _ error) {
+	binary = filepath.Join(s.dir, name)
+	if _, err := os.Stat(binary); err == nil {
+		return binary, nil
+	}
+
+	build := exec.CommandContext(ctx, "go", "build", "-o", binary, "github.com/oncemq/oncemq/test/bench/"+name)
+	if out, err := build.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build %s: %w\n%s", name, err, out)
+	}
+	s.syncDisk()
+	return binary, nil
 }
 
 // contender is a subject and one run of it.
