@@ -29,9 +29,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"os/signal"
-	"runtime"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -336,17 +334,7 @@ func produceFile(cmd *cobra.Command, file string, o options) error {
 	abort, cancel := cmdutil.SecondSignal(cmd.Context())
 	defer cancel()
 
-	if o.properties.Codec == kgo.NoCompression() && os.Getenv("GOMAXPROCS") == "" { // compression gains from more
-		defer useOneCPU()()
-	}
 	return produce(cmd.Context(), abort, env, o)
-}
-
-// useOneCPU limits the process to one CPU until the returned function is called. One goroutine parses
-// all lines, so another CPU adds little but the cost of moving each record between their caches.
-func useOneCPU() (end func()) {
-	all := runtime.GOMAXPROCS(1)
-	return func() { runtime.GOMAXPROCS(all) }
 }
 
 // completeProperty completes the name of a producer property.

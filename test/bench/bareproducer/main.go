@@ -20,7 +20,7 @@ import (
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
-// These are the defaults of `oncemq produce`, which also uses one CPU unless it compresses.
+// These are the defaults of `oncemq produce`.
 const lineBytesMax, bufferBytes, linger = 1 << 20, 32 << 20, 5 * time.Millisecond
 
 var codecs = map[string]kgo.CompressionCodec{
@@ -49,9 +49,7 @@ func parseFlags(args []string) (cfg config, err error) {
 func main() { runner.Main("bench/bareproducer", parseFlags, run) }
 
 func run(ctx context.Context, cfg config, _ io.Writer) error {
-	if cfg.codec == "none" {
-		runtime.GOMAXPROCS(1)
-	}
+	runtime.GOMAXPROCS(1) // more CPUs would take less time, but more CPU time
 	client, err := kgo.NewClient(kgo.SeedBrokers(cfg.broker), kgo.DefaultProduceTopic(cfg.topic),
 		kgo.ProducerBatchCompression(codecs[cfg.codec]), kgo.MaxBufferedBytes(bufferBytes), kgo.ProducerLinger(linger))
 	if err != nil {
