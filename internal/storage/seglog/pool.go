@@ -9,7 +9,7 @@ import (
 )
 
 // blockBuffer is reusable memory for appends, which may have the bytes of any log in it. A large one
-// is outside the heap, where it would cost twice its size. Its bytes are valid only while the
+// is mapped, because on the heap it would cost twice its size. Its bytes are valid only while the
 // blockBuffer itself is reachable.
 type blockBuffer struct{ bytes []byte }
 
