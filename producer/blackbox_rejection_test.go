@@ -1,32 +1,17 @@
 package producer_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strconv"
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 	"github.com/oncemq/oncemq/oncemqtest"
 	"github.com/oncemq/oncemq/producer"
 )
 
-// laggingLogger makes franz-go act late on produce responses, as on a busy machine.
-type laggingLogger struct{}
-
-func (laggingLogger) Level() kgo.LogLevel { return kgo.LogLevelDebug }
-
-func (laggingLogger) Log(_ kgo.LogLevel, message string, _ ...any) {
-	if message == "produced" {
-		pause(context.Background(), 2*time.Millisecond)
-	}
-}
-
-// franz-go fails all records behind a rejected batch with that batch's error. Without idempotence,
+// All records behind a rejected batch fail with that batch's error. Without idempotence,
 // or if it has expired the producer, the broker stores those that are in flight, including the ones
 // written after the rejection has arrived.
 func TestRecordsBehindARejectedBatchAreNotMisreported(t *testing.T) {
@@ -51,10 +36,9 @@ func TestRecordsBehindARejectedBatchAreNotMisreported(t *testing.T) {
 			if c.failover {
 				cluster.Stop(cluster.Leader("payments", 0))
 			}
-			lagging := producerconfig.NewOption(func(o *producerconfig.Options) { o.Client = []kgo.Opt{kgo.WithLogger(laggingLogger{})} })
 			p, err := producer.New(map[string]string{
 				"bootstrap.servers": cluster.BootstrapServers(), "enable.idempotence": c.idempotence, "linger.ms": "0",
-			}, producer.Option(lagging))
+			})
 			if err != nil {
 				t.Fatal(err)
 			}

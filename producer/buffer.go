@@ -1,6 +1,7 @@
 package producer
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -12,17 +13,18 @@ import (
 // bytes and would let small ones pile up. It is several times the number in flight at full speed.
 const bufferedRecordsMax = 50_000
 
-// buffer accounts for the records that the producer holds. franz-go's own limit would block without
-// a deadline, or with one that also fails the record later. Producer.mu guards it.
+// buffer accounts for the records that the producer holds. Producer.mu guards it.
 type buffer struct {
-	bytes   int // of the records in franz-go or in client.held
-	records int // those, and the ones in the queue of callbacks
-	// first is the blocked record that gets the next room, so that small records cannot starve a
-	// large one.
-	first   *send
-	changed chan struct{} // closed when a blocked record may proceed; nil if none is blocked
-	stopped bool          // see Options.StopAtFailure
+	bytes   int // of the records without a result
+	records int // those, and the ones whose callback has not started
+	// first is the blocked send that gets the next room, so that small records cannot starve a large
+	// one.
+	first   *blockedSend
+	changed chan struct{} // closed when a blocked send may proceed; nil if none is blocked
 }
+
+// blockedSend is a send that waits for room.
+type blockedSend struct{ bytes int }
 
 func (b *buffer) wake() {
 	if b.changed != nil {
@@ -31,100 +33,86 @@ func (b *buffer) wake() {
 	}
 }
 
-// admit waits until s may be passed to franz-go, and assigns it a client and a deadline. A zero
-// blockUntil stands for max.block.ms from now.
-func (p *Producer) admit(ctx context.Context, s *send, blockUntil time.Time) error {
-	if err := ctx.Err(); err != nil {
-		return err
+func (b *buffer) fits(bytes int, config *producerconfig.Config) bool {
+	return b.records < bufferedRecordsMax && bytes <= config.BufferBytes-b.bytes
+}
+
+// leave gives up the first place in line, if s has it.
+func (b *buffer) leave(s *blockedSend) {
+	if b.first == s {
+		b.first = nil
+		b.wake()
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	s.topic = p.topics[s.record.Topic]
-	if s.topic != nil {
-		if obstacle, err := p.tryAdmit(s); obstacle == "" {
-			return err
-		}
+}
+
+// admit waits until a topic is known and the buffer has room for a record with that many bytes. A zero
+// blockUntil stands for max.block.ms from now. p.mu must be held.
+func (p *Producer) admit(ctx context.Context, name string, bytes int, blockUntil time.Time) (*topic, error) {
+	if err := cmp.Or(ctx.Err(), p.checkTakesRecords()); err != nil {
+		return nil, err
 	}
+	if t := p.sender.topics[name]; t != nil && p.buffer.first == nil && p.buffer.fits(bytes, p.config) {
+		return t, nil
+	}
+
 	if blockUntil.IsZero() {
 		blockUntil = time.Now().Add(p.config.MaxBlock)
 	}
 	ctx, cancel := context.WithDeadlineCause(ctx, blockUntil, errMaxBlock)
 	defer cancel()
-	if err := p.awaitTopic(ctx, s); err != nil {
-		return err
-	}
-	defer p.leaveQueue(s)
-	for suspended := false; ; suspended = true {
-		obstacle, err := p.tryAdmit(s)
-		if obstacle == "" {
-			return err
+
+	// A topic can be deleted while its record waits for room.
+	for {
+		if p.sender.topics[name] == nil {
+			if err := p.awaitTopic(ctx, name); err != nil {
+				return nil, err
+			}
 		}
-		if !suspended {
-			p.suspendLinger()
-			defer p.resumeLinger()
+		if err := p.awaitRoom(ctx, &blockedSend{bytes}); err != nil {
+			return nil, err
 		}
-		if p.buffer.changed == nil {
-			p.buffer.changed = make(chan struct{})
-		}
-		if !p.block(ctx, p.buffer.changed) {
-			return p.blockError(ctx, obstacle, nil)
+		if t := p.sender.topics[name]; t != nil {
+			return t, nil
 		}
 	}
 }
 
-// tryAdmit admits s, or returns an error or what s must wait for. p.mu must be held.
-func (p *Producer) tryAdmit(s *send) (obstacle string, err error) {
-	b, t := &p.buffer, s.topic
+// checkTakesRecords returns an error if no record may enter the buffer. p.mu must be held.
+func (p *Producer) checkTakesRecords() error {
 	switch {
 	case p.closing.Err() != nil:
-		return "", ErrClosed
-	case b.stopped:
-		return "", producerconfig.ErrStopped
+		return ErrClosed
+	case p.options.StopAtFailure && p.sender.hasFailed:
+		return producerconfig.ErrStopped
 	}
-	c, err := p.clientOf(t.laneFor(s))
-	if err != nil {
-		return "", err
-	}
-	if !takeTurn(&t.first, s, t.fits(s, c)) {
-		if b.first == s { // other topics need not wait
-			b.first = nil
-			b.wake()
+	return nil
+}
+
+// awaitRoom waits until s fits, and no other send has waited longer. p.mu must be held.
+func (p *Producer) awaitRoom(ctx context.Context, s *blockedSend) error {
+	b := &p.buffer
+	defer b.leave(s)
+
+	for suspended := false; ; suspended = true {
+		if err := p.checkTakesRecords(); err != nil {
+			return err
 		}
-		return "the earlier records of the topic", nil
-	}
-	if !takeTurn(&b.first, s, b.records < bufferedRecordsMax && s.bytes <= p.config.BufferBytes-b.bytes) {
-		return "room in the buffer (buffer.memory)", nil
-	}
-	now := time.Now()
-	if s.record.Timestamp.IsZero() {
-		s.record.Timestamp = now
-	}
-	s.number, s.client, s.cohort = p.sent.Add(1), c, p.joinCohort(c, now)
-	b.bytes += s.bytes
-	b.records++
-	t.client = c
-	t.batchBytes += s.batchBytes
-	c.records++
-	p.results.open++
-	p.flushIfLingerSuspended(c)
-	return "", nil
-}
+		b.first = cmp.Or(b.first, s)
+		if b.first == s && b.fits(s.bytes, p.config) {
+			return nil
+		}
 
-// takeTurn reports whether s fits and no other record has waited longer. Otherwise s becomes the
-// first in line if that place is free.
-func takeTurn(first **send, s *send, fits bool) bool {
-	if *first == nil && !fits {
-		*first = s
-	}
-	return fits && (*first == nil || *first == s)
-}
-
-// leaveQueue gives up the places in line that s holds. p.mu must be held.
-func (p *Producer) leaveQueue(s *send) {
-	for _, first := range []**send{&s.topic.first, &p.buffer.first} {
-		if *first == s {
-			*first = nil
-			p.buffer.wake()
+		// The channel comes first, because suspendLinger can finish batches.
+		if b.changed == nil {
+			b.changed = make(chan struct{})
+		}
+		changed := b.changed
+		if !suspended {
+			p.sender.suspendLinger()
+			defer p.sender.resumeLinger()
+		}
+		if !p.block(ctx, changed) {
+			return p.blockError(ctx, "room in the buffer (buffer.memory)", nil)
 		}
 	}
 }
@@ -151,13 +139,10 @@ func (p *Producer) blockError(ctx context.Context, obstacle string, problem erro
 	switch {
 	case err == nil:
 		err = ErrClosed
+	case context.Cause(ctx) == errDeliveryTimeout:
+		err = errDeliveryTimeout
 	case context.Cause(ctx) == errMaxBlock:
 		err = fmt.Errorf("%w=%d", errMaxBlock, p.config.MaxBlock.Milliseconds())
 	}
-	for _, c := range p.clients {
-		if problem == nil {
-			problem = c.ledger.lastProblem()
-		}
-	}
-	return withProblem(fmt.Errorf("%w while waiting for %s", err, obstacle), problem)
+	return withProblem(fmt.Errorf("%w while waiting for %s", err, obstacle), cmp.Or(problem, p.sender.anyProblem()))
 }

@@ -5,16 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 	"github.com/oncemq/oncemq/oncemqtest"
 )
 
@@ -90,7 +87,7 @@ func TestMixedSizesKeepOrderWithinTopicLimit(t *testing.T) {
 	}
 }
 
-// Only a topic's first large record waits for the earlier ones.
+// A record above batch.size does not wait for the earlier ones.
 func TestLaterLargeRecordDoesNotBlock(t *testing.T) {
 	t.Parallel()
 	b := startScripted(t)
@@ -120,7 +117,7 @@ func TestBatchSizeLimitsBatches(t *testing.T) {
 	}
 }
 
-// See writeBytesMax. Whether the last record takes a batch beyond the limit depends on the sizes.
+// Whether the last record takes a batch beyond the limit depends on the sizes.
 func TestFirstFullBatchFitsIntoRequest(t *testing.T) {
 	t.Parallel()
 	cluster := oncemqtest.Start(t)
@@ -136,7 +133,7 @@ func TestFirstFullBatchFitsIntoRequest(t *testing.T) {
 	}
 }
 
-// See writeBytesMax. The batch is filled for the old leader and is the first for the new one.
+// The batch is filled for the old leader and is the first for the new one.
 func TestBatchOfSmallRecordsSurvivesFailover(t *testing.T) {
 	t.Parallel()
 	cluster := oncemqtest.Start(t, oncemqtest.Nodes(3))
@@ -153,32 +150,6 @@ func TestBatchOfSmallRecordsSurvivesFailover(t *testing.T) {
 	if err := p.Close(); err != nil {
 		t.Fatal(err)
 	}
-}
-
-func TestConnectionLimitsRequestsInFlight(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		config := producerconfig.Default()
-		config.InFlight = 2
-		client, broker := net.Pipe()
-		defer broker.Close()
-		l := newLedger(func() uint64 { return 0 }, new(sync.Map))
-		c := newConn(client, l, config, new(producerconfig.Options), nil)
-		results := make(chan error, 3)
-		for range cap(results) {
-			go func() {
-				_, err := c.beginRequest(produceRequest{batches: requestBatches{{}: {}}})
-				results <- err
-			}()
-		}
-		synctest.Wait()
-		if len(results) != 2 {
-			t.Errorf("%d requests have begun, want 2", len(results))
-		}
-		c.Close()
-		if err := errors.Join(<-results, <-results, <-results); !errors.Is(err, net.ErrClosed) || l.byID[partitionID{}].inFlight != 0 {
-			t.Errorf("after Close: error = %v, %d in flight", err, l.byID[partitionID{}].inFlight)
-		}
-	})
 }
 
 func TestCallbackMaySend(t *testing.T) {

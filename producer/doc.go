@@ -2,7 +2,7 @@
 //
 // [New] takes Kafka's producer properties and has the defaults of Kafka 4, so a producer is
 // idempotent unless its properties say otherwise: it retries until delivery.timeout.ms, and the
-// broker stores each record once. Batching and retries are those of franz-go.
+// broker stores each record once. It builds its own batches, and uses franz-go for connections.
 //
 // A send without an error has succeeded, even if its [Metadata] has no offset.
 //
@@ -19,15 +19,12 @@
 // waits for that batch's response before it reports its records.
 //
 // A record is in doubt if an attempt of its batch was not rejected: it got no response, an error
-// that can follow the append, or a success after an earlier batch had failed. The producer
-// recognizes a batch by its first record, so a record with the same partition, timestamp and
-// content can put itself and one batch's worth of later records in doubt too.
+// that can follow the append, or a success after an earlier batch had failed.
 //
 // A producer remains usable after any failure. After OUT_OF_ORDER_SEQUENCE_NUMBER or
-// UNKNOWN_PRODUCER_ID it fails its buffered records and takes a new producer ID, because resending
-// them under a new epoch could store them twice. It also takes a new ID when a topic was deleted
-// and created again. The records buffered for the old topic, or else the next record, then fail
-// with UNKNOWN_TOPIC_ID.
+// UNKNOWN_PRODUCER_ID it fails the partition's buffered records and takes a new producer ID, because
+// resending them under a new epoch could store them twice. When a topic is deleted, its buffered
+// records fail with UNKNOWN_TOPIC_ID, as do new ones until the producer has noticed.
 //
 // Keep delivery.timeout.ms well below the broker's producer.id.expiration.ms. The broker cannot
 // recognize the retry of a producer that has expired.
@@ -62,7 +59,7 @@
 //
 // With idempotence, records of one partition are stored in the order in which they were sent. When
 // a record in the buffer fails, the records behind it in that partition fail with it, unless it
-// is a conflict. A record that failed in doubt may be stored after later ones.
+// is a conflict or exceeds the topic's max.message.bytes. A record that failed in doubt may be stored after later ones.
 //
 // # Properties
 //
@@ -126,22 +123,17 @@
 //     1 hour. A larger value is lowered with a warning. request.timeout.ms is at least 100.
 //   - The broker gets request.timeout.ms. The producer waits as long again, up to 10 seconds,
 //     before it closes the connection.
-//   - If a broker does not respond, a record can outlast delivery.timeout.ms, as [Producer.Send]
-//     describes. If it is still stuck then, all buffered records of its producer ID fail.
 //   - A failed connection attempt counts toward retries. Leave retries at its default, and limit
 //     the attempts with delivery.timeout.ms.
 //
 // Batches and memory:
 //
 //   - buffer.memory counts keys, values and headers. The buffer also holds at most 50,000 records.
-//   - A topic's first record above batch.size (at least 512 bytes) waits for the earlier records.
-//     The topic then uses a second producer ID, with batches of up to max.request.size. If the
-//     topic's max.message.bytes is lower, the producer buffers only that many bytes for it, and
-//     returns to the first ID when none are buffered. Raise batch.size to avoid both waits.
-//   - max.request.size limits each batch. If batches may be larger than a fifth of it, a request
-//     with several batches can exceed it by up to 1.4 MB.
+//   - A batch that begins with a record above batch.size (at least 512 bytes) takes further records,
+//     up to max.request.size.
 //   - A rejected batch is not split. The producer reads max.message.bytes at its first record for
 //     a topic and keeps batches within it. Create a new producer after lowering that setting.
 //   - Records without a key change partition every 64 KiB.
-//   - The producer keeps the metadata of every topic that it has sent to until it is closed.
+//   - The producer keeps the metadata of every topic that it has sent to until it is closed, or the
+//     topic is deleted.
 package producer

@@ -143,7 +143,7 @@ func reasonOf(message *string) string {
 }
 
 // reasonedError is a Kafka error with the broker's message in place of the code's description.
-// franz-go drops that message, although one code can have many causes.
+// One code can have many causes.
 type reasonedError struct {
 	code   *kerr.Error
 	reason string

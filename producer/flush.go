@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// flush is a wait for the results of the records up to number last.
+// flush is a wait for the results of the batches up to number last.
 type flush struct {
 	last uint64
 	open int
@@ -33,6 +33,9 @@ func (p *Producer) Flush(ctx context.Context) error {
 	return p.takeFailures()
 }
 
+// callbacksGrace is how long Close waits for callbacks after delivery.timeout.ms.
+const callbacksGrace = 2 * time.Second
+
 // Close stops taking records, waits for the buffered ones as [Producer.Flush] does, and closes the
 // connections. It reports failures like Flush. Close takes at most delivery.timeout.ms and a few
 // seconds; [Producer.Shutdown] can take less.
@@ -40,7 +43,7 @@ func (p *Producer) Flush(ctx context.Context) error {
 // Sends that are blocked or come later fail with [ErrClosed] and [ErrNotStored]. Close may be
 // called more than once.
 func (p *Producer) Close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), p.config.DeliveryTimeout+2*expiryGrace)
+	ctx, cancel := context.WithTimeout(context.Background(), p.config.DeliveryTimeout+callbacksGrace)
 	defer cancel()
 	return p.Shutdown(ctx)
 }
@@ -56,12 +59,7 @@ func (p *Producer) Shutdown(ctx context.Context) error {
 	p.startClosing()
 	p.mu.Unlock()
 	err := p.awaitResults(ctx)
-	p.mu.Lock()
-	for _, c := range slices.Clone(p.clients) {
-		p.closeClient(c, ErrClosed)
-	}
-	p.mu.Unlock()
-	p.background.Wait()
+	p.sender.close()
 	if err != nil {
 		grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortGrace)
 		defer cancel()
@@ -78,10 +76,12 @@ func (p *Producer) awaitResults(ctx context.Context) error {
 	if r.open == 0 {
 		return nil
 	}
-	p.suspendLinger()
-	defer p.resumeLinger()
-	f := &flush{last: p.sent.Load(), open: r.open, done: make(chan struct{})}
+
+	f := &flush{last: p.sender.created, open: r.open, done: make(chan struct{})}
 	r.flushes = append(r.flushes, f)
+	p.sender.suspendLinger()
+	defer p.sender.resumeLinger()
+
 	p.mu.Unlock()
 	select {
 	case <-f.done:
@@ -90,54 +90,7 @@ func (p *Producer) awaitResults(ctx context.Context) error {
 	p.mu.Lock()
 	r.flushes = slices.DeleteFunc(r.flushes, func(other *flush) bool { return other == f })
 	if f.open > 0 {
-		return fmt.Errorf("stopped waiting for records and callbacks (%d left): %w", f.open, ctx.Err())
+		return fmt.Errorf("stopped waiting for records and callbacks: %w", ctx.Err())
 	}
 	return nil
-}
-
-// lingerSuspension suspends linger.ms while a flush or a blocked send waits for buffered records.
-// Producer.mu guards it.
-type lingerSuspension struct {
-	waiters int
-	ctx     context.Context // ends when the last waiter leaves
-	cancel  context.CancelFunc
-}
-
-// suspendLinger suspends linger.ms until resumeLinger is called. p.mu must be held for both.
-func (p *Producer) suspendLinger() {
-	p.suspension.waiters++
-	if p.suspension.waiters == 1 {
-		p.suspension.ctx, p.suspension.cancel = context.WithCancel(context.Background())
-		for _, c := range p.clients {
-			p.flushIfLingerSuspended(c)
-		}
-	}
-}
-
-func (p *Producer) resumeLinger() {
-	p.suspension.waiters--
-	if p.suspension.waiters == 0 {
-		p.suspension.cancel()
-	}
-}
-
-// flushIfLingerSuspended keeps c flushing while linger.ms is suspended and c has records. One flush
-// is not enough, because a record reaches franz-go only after it has entered the buffer. p.mu must
-// be held.
-func (p *Producer) flushIfLingerSuspended(c *client) {
-	ctx := p.suspension.ctx
-	if p.suspension.waiters == 0 || c.flushing == ctx || c.records == 0 || p.config.Linger == 0 {
-		return
-	}
-	c.flushing = ctx
-	go func() {
-		for again := true; again; {
-			_ = c.kafka.Flush(ctx)
-			p.mu.Lock()
-			if again = ctx.Err() == nil && c.records > 0; !again && c.flushing == ctx {
-				c.flushing = nil
-			}
-			p.mu.Unlock()
-		}
-	}()
 }

@@ -1,6 +1,7 @@
 package producer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 const (
@@ -40,6 +42,21 @@ type keyView struct {
 	// ends has, for each partition, an offset below which the log is committed. No record that has
 	// this view and is not finished yet can be stored below it.
 	ends []int64
+}
+
+// check returns an error if a record cannot have that IdempotencyKey.
+func (v *keyView) check(key string) error {
+	// The broker would reject the record's whole batch, which fails the records behind it too.
+	if v.noHeader == nil && v.topicScope && len(key) > wire.TopicKeyBytesMax {
+		return withReason(kerr.InvalidRecord,
+			fmt.Sprintf("the idempotency key has %d bytes, and dedup.scope=topic allows %d", len(key), wire.TopicKeyBytesMax))
+	}
+	return v.noHeader
+}
+
+// describes reports whether ends has an offset for p that can be trusted. v may be nil.
+func (v *keyView) describes(p *partition, now time.Time) bool {
+	return v != nil && v.topicID == p.topic.id && int(p.index) < len(v.ends) && now.Sub(v.taken) <= endsTrustAge
 }
 
 // keyLookup is the lookup of a keyView.
@@ -98,21 +115,14 @@ func (p *Producer) startKeyLookup(name string) (*keyLookup, error) {
 	if l := p.keyLookups[name]; l != nil {
 		return l, nil
 	}
-	c, err := p.clientOf(regularLane)
-	if err != nil {
-		return nil, err
-	}
-	l := &keyLookup{lookup: lookup{client: c, done: make(chan struct{})}}
+	l := &keyLookup{lookup: lookup{calls: p.sender.calls, done: make(chan struct{})}}
 	p.keyLookups[name] = l
 	refresh := p.keyViews[name] != nil
-	p.background.Go(func() {
+	p.sender.background.Go(func() {
 		defer close(l.done)
-		l.view, l.err = p.loadKeyView(c.kafka, name)
-		if p.adoptKeyView(name, l) {
-			c.kafka.ForceMetadataRefresh()
-			if !l.view.topicScope {
-				p.warnOfResize(name, len(l.view.ends))
-			}
+		l.view, l.err = p.loadKeyView(l.calls, name)
+		if p.adoptKeyView(name, l) && !l.view.topicScope {
+			p.warnOfResize(name, len(l.view.ends))
 		}
 		if refresh && l.err != nil && !errors.Is(l.err, ErrKeyIgnored) {
 			p.pauseRefresh()
@@ -135,7 +145,7 @@ func (p *Producer) warnOfResize(name string, partitions int) {
 
 // pauseRefresh delays the end of a failed refresh, because the next send starts another.
 func (p *Producer) pauseRefresh() {
-	pause, cancel := context.WithTimeout(p.closing, max(p.backoff(1), lookupPauseMin))
+	pause, cancel := context.WithTimeout(p.closing, max(p.sender.backoff(1), lookupPauseMin))
 	defer cancel()
 	<-pause.Done()
 }
@@ -156,8 +166,8 @@ func (p *Producer) adoptKeyView(name string, l *keyLookup) (resized bool) {
 
 // loadKeySettings returns a view with only the topic's settings. Unless FindDuplicates is set, the
 // topic must have dedup.by=header.
-func (p *Producer) loadKeySettings(client *kgo.Client, name string) (*keyView, error) {
-	settings, err := describeTopic(p.closing, client, name, keysTimeout, producerconfig.DedupBy, producerconfig.DedupHeader, producerconfig.DedupScope)
+func (p *Producer) loadKeySettings(ctx context.Context, name string) (*keyView, error) {
+	settings, err := describeTopic(ctx, p.sender.kafka, name, keysTimeout, producerconfig.DedupBy, producerconfig.DedupHeader, producerconfig.DedupScope)
 	view := &keyView{topicScope: settings[producerconfig.DedupScope] == "topic"}
 	switch {
 	case errors.Is(err, kerr.UnknownTopicOrPartition):
@@ -165,7 +175,7 @@ func (p *Producer) loadKeySettings(client *kgo.Client, name string) (*keyView, e
 	case clientsecurity.Denied(err):
 		return nil, producerconfig.KeysDenied(name, p.config.Security, err)
 	case err != nil:
-		return nil, err
+		return nil, cmp.Or(context.Cause(ctx), err)
 	}
 	view.header, err = producerconfig.KeyHeader(name, settings[producerconfig.DedupBy], settings[producerconfig.DedupHeader])
 	if p.options.FindDuplicates { // the records without an IdempotencyKey need the view
@@ -175,15 +185,22 @@ func (p *Producer) loadKeySettings(client *kgo.Client, name string) (*keyView, e
 }
 
 // loadKeyView asks the brokers about a topic, without creating it.
-func (p *Producer) loadKeyView(client *kgo.Client, name string) (view *keyView, err error) {
-	if view, err = p.loadKeySettings(client, name); err != nil {
+func (p *Producer) loadKeyView(ctx context.Context, name string) (view *keyView, err error) {
+	if view, err = p.loadKeySettings(ctx, name); err != nil {
 		return nil, err
 	}
-	topic, err := p.topicMetadata(client, name, false)
+	metadata, err := topicMetadata(ctx, p.sender.kafka, name, false)
 	if err != nil {
 		return nil, err
 	}
-	view.topicID, view.ends = topic.TopicID, highWatermarks(p.closing, client, name, len(topic.Partitions))
+
+	// The records that get this view must be partitioned by the same metadata.
+	p.mu.Lock()
+	p.sender.updateTopic(p.sender.topics[name], metadata)
+	p.sender.dispatch()
+	p.mu.Unlock()
+
+	view.topicID, view.ends = metadata.TopicID, highWatermarks(ctx, p.sender.kafka, name, len(metadata.Partitions))
 	view.taken = time.Now()
 	return view, nil
 }
@@ -213,26 +230,4 @@ func highWatermarks(ctx context.Context, client *kgo.Client, name string, partit
 		}
 	}
 	return ends
-}
-
-// isDuplicate reports whether the offset of an acknowledged record proves that it was not stored
-// again. It must be called in the order of each partition. p.mu must be held.
-func (p *Producer) isDuplicate(s *send) bool {
-	r, view := &s.record, s.view
-	switch {
-	case p.config.Acks == producerconfig.AcksNone, r.Offset == unknown:
-		return false
-	case r.Offset < 0: // a batch of only duplicates has the base offset -2^31
-		return true
-	case view == nil, int(r.Partition) >= len(view.ends), time.Since(view.taken) > endsTrustAge:
-		return false
-	case !s.client.ledger.storedIn(partitionID{topicID: view.topicID, index: r.Partition}, s.number):
-		return false // the topic may have been created again
-	}
-	end := &view.ends[r.Partition]
-	duplicate := r.Offset < *end
-	if p.config.Idempotence { // which keeps later records behind this one
-		*end = max(*end, r.Offset+1)
-	}
-	return duplicate
 }

@@ -122,7 +122,6 @@ func TestDuplicateIsClaimedOnlyWithProof(t *testing.T) {
 				t.Errorf("%+v: sequence %d in epoch %d, want %d in 0", s, a.FirstSequence, a.ProducerEpoch, i)
 			}
 		}
-		// The ledger has taken all those responses for successes.
 		result := sendLater(t, p, "rejected")
 		(<-b.attempts).respond(kerr.InvalidRecord)
 		if err := <-result; properties == "" {
@@ -131,18 +130,29 @@ func TestDuplicateIsClaimedOnlyWithProof(t *testing.T) {
 	}
 }
 
-// A client that starts after the topic was created again has not seen the old one fail.
-func TestOffsetsOfRecreatedTopicProveNothing(t *testing.T) {
+// The settings and offsets of a deleted topic say nothing about the next topic of that name.
+func TestViewOfRecreatedTopicIsNotUsed(t *testing.T) {
 	t.Parallel()
-	b, p := startKeyed(t, byHeader(), "batch.size=512")
+	b, p := startKeyed(t, byHeader(), "")
 	if _, _, err := exchange(t, b, p, Record{IdempotencyKey: "a"}, 100); err != nil {
 		t.Fatal(err)
 	}
+
 	again := byHeader()
 	again.id++
 	b.keyed.Store(&again)
-	if _, stored, err := exchange(t, b, p, Record{IdempotencyKey: "b", Value: make([]byte, 1000)}, 0); err != nil || stored.Duplicate {
-		t.Errorf("got %+v, %v, want a new record", stored, err)
+	p.mu.Lock()
+	p.sender.updateTopic(p.sender.topics["t"], &kmsg.MetadataResponseTopic{TopicID: [16]byte{again.id}})
+	p.mu.Unlock()
+
+	// A slow machine may already have refreshed the view.
+	a, stored, err := exchange(t, b, p, Record{IdempotencyKey: "b"}, 0)
+	if err != nil {
+		wantOutcome(t, err, ErrNotStored, kerr.UnknownTopicID)
+		a, stored, err = exchange(t, b, p, Record{IdempotencyKey: "b"}, 0)
+	}
+	if err != nil || stored.Duplicate || a.ProducerEpoch == 0 {
+		t.Errorf("got %+v, %v in epoch %d, want a new record in a new epoch", stored, err, a.ProducerEpoch)
 	}
 }
 

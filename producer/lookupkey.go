@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/kafka/keylookup"
 )
@@ -59,32 +57,24 @@ func (p *Producer) LookupKey(ctx context.Context, topic, key string) (KeyStatus,
 	return status, nil
 }
 
-// findKey starts over whenever a failed send replaces the client that it uses.
+// findKey also ends when the sender gives up on the brokers.
 func (p *Producer) findKey(ctx context.Context, topic, key string) (keylookup.Result, error) {
+	p.mu.Lock()
+	calls := p.sender.calls
+	p.mu.Unlock()
+	if p.closing.Err() != nil {
+		return keylookup.Result{}, ErrClosed
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, keylookup.Timeout)
 	defer cancel()
-	for c := (*client)(nil); ; {
-		var err error
-		if c, err = p.clientAfter(c); err != nil {
-			return keylookup.Result{}, err
-		}
-		if found, err := keylookup.Find(ctx, c.kafka, topic, []byte(key)); !errors.Is(err, kgo.ErrClientClosed) {
-			return found, err
-		}
-	}
-}
+	defer context.AfterFunc(calls, cancel)()
 
-// clientAfter returns the client that takes over from a closed one, which may be nil.
-func (p *Producer) clientAfter(closed *client) (*client, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	switch {
-	case p.closing.Err() != nil:
-		return nil, ErrClosed
-	case closed != nil && isRefusal(closed.closed):
-		return nil, closed.closed
+	found, err := keylookup.Find(ctx, p.sender.kafka, topic, []byte(key))
+	if err != nil {
+		err = cmp.Or(context.Cause(calls), err)
 	}
-	return p.clientOf(regularLane)
+	return found, err
 }
 
 // explainLookup makes an error of findKey match the errors that LookupKey documents.
@@ -94,7 +84,7 @@ func (p *Producer) explainLookup(ctx context.Context, topic string, err error) e
 	case clientsecurity.Denied(err):
 		return fmt.Errorf("%w to read the topic; %s", ErrAuthorization, p.config.Security.GrantAdvice("--operation", "read", "--topic", topic))
 	case isRefusal(err), p.config.Security.Classify(err) != nil:
-		kind, err = ErrAuthentication, p.explainSecurity(topic, err)
+		kind, err = ErrAuthentication, explainSecurity(p.config.Security, topic, err)
 	case errors.Is(err, keylookup.ErrNoTopic), errors.Is(err, keylookup.ErrNoKeys):
 		kind = ErrKeyIgnored
 	case errors.Is(err, keylookup.ErrUnsupported):

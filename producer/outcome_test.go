@@ -1,20 +1,15 @@
 package producer
 
 import (
+	"bytes"
 	"context"
 	"errors"
-	"net"
 	"strings"
-	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
 // eager makes a producer send and retry at once.
@@ -27,7 +22,7 @@ func sendLater(t *testing.T, p *Producer, value string) <-chan error {
 	return result
 }
 
-// storeOne stores a record, after which franz-go sends several batches at a time.
+// storeOne stores a record, after which the producer sends several batches at a time.
 func storeOne(t *testing.T, b *scriptedBroker, p *Producer) attempt {
 	t.Helper()
 	result := sendLater(t, p, "stored")
@@ -124,42 +119,8 @@ func TestDuplicateSequenceIsSuccessWithoutOffset(t *testing.T) {
 	if want := (Metadata{Topic: "t", Offset: -1}); err != nil || stored != want {
 		t.Fatalf("Send = %+v, %v; want %+v", stored, err, want)
 	}
-	if problem := p.lanes[0].ledger.lastProblem(); problem != nil {
-		t.Errorf("last problem = %v, want none", problem)
-	}
 	if next := storeOne(t, b, p); next.ProducerEpoch != 0 || next.FirstSequence != 2 {
 		t.Errorf("next batch has epoch %d and sequence %d, want 0 and 2", next.ProducerEpoch, next.FirstSequence)
-	}
-}
-
-// An attempt puts only the records of its own partition in doubt. A topic ID whose name is unknown
-// may be that of any topic.
-func TestDoubtIsLimitedToThePartition(t *testing.T) {
-	var names sync.Map
-	names.Store([16]byte{1}, "t")
-	names.Store([16]byte{2}, "other")
-	for id, want := range map[partitionID]bool{
-		{topic: "t"}:                     false,
-		{topic: "t", index: 1}:           true,
-		{topic: "other"}:                 true,
-		{topicID: [16]byte{1}}:           false,
-		{topicID: [16]byte{1}, index: 1}: true,
-		{topicID: [16]byte{2}}:           true,
-		{topicID: [16]byte{3}}:           false,
-	} {
-		for state, end := range map[string]func(*traffic){
-			"in flight": func(*traffic) {},
-			"lost":      func(tr *traffic) { tr.respond(lost) },
-			"stored":    func(tr *traffic) { tr.respond(nil) },
-		} {
-			tr := newTraffic()
-			tr.topicNames, tr.partition = &names, id
-			tr.send("a")
-			end(tr)
-			if got := tr.inDoubt("a") == ""; got != want {
-				t.Errorf("attempt for %v %s: notStored = %v, want %v", id, state, got, want)
-			}
-		}
 	}
 }
 
@@ -178,34 +139,6 @@ func TestRejectedRecordIsNotStoredWhileAnotherTopicStores(t *testing.T) {
 	wantOutcome(t, <-result, ErrNotStored, kerr.NotEnoughReplicas)
 }
 
-// A later franz-go may write or encode requests in another way.
-func TestUnexpectedTrafficPutsRecordsInDoubt(t *testing.T) {
-	request := kmsg.ProduceRequest{Version: 9, Acks: -1, Topics: []kmsg.ProduceRequestTopic{
-		{Topic: "other", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: append(make([]byte, batch.HeaderSize), encodeRecords("a")...)}}},
-	}}
-	frame := kmsg.NewRequestFormatter().AppendRequest(nil, &request, 0)
-	for name, c := range map[string]struct {
-		encoded string
-		written []byte
-		want    bool
-	}{
-		"as expected":        {encoded: "a", written: frame, want: true},
-		"part of a request":  {encoded: "a", written: frame[:20], want: false},
-		"unseen batch":       {encoded: "b", written: frame, want: false},
-		"unreadable records": {encoded: "", written: frame, want: false},
-	} {
-		tr := newTraffic()
-		tr.encode(c.encoded)
-		client, broker := net.Pipe()
-		broker.Close()
-		_, _ = newConn(client, tr.ledger, producerconfig.Default(), new(producerconfig.Options), nil).Write(c.written)
-		if got := tr.inDoubt("z") == ""; got != c.want {
-			t.Errorf("%s: notStored = %v, want %v", name, got, c.want)
-		}
-	}
-}
-
-// The ledger must recognize any first record of a batch, or it would report the batch as not stored.
 func TestResultsAreTruthfulForEveryFormOfRecord(t *testing.T) {
 	t.Parallel()
 	for _, codec := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {
@@ -245,59 +178,40 @@ func TestDeliveryTimeoutEndsRequestInFlight(t *testing.T) {
 	wantOutcome(t, err, ErrInDoubt, ErrTimeout)
 }
 
-// franz-go does not look at a record's deadline while it waits for metadata.
-func TestDeliveryTimeoutClosesStuckClient(t *testing.T) {
+// expire lets delivery.timeout.ms pass for the buffered records.
+func expire(p *Producer) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, partition := range p.sender.active {
+		for _, b := range partition.batches {
+			b.created = b.created.Add(-p.config.DeliveryTimeout)
+		}
+	}
+	p.sender.dispatch()
+}
+
+// A record whose request waits for a connection expires as not stored, so it must never be written.
+func TestExpiredRecordIsNotWrittenLater(t *testing.T) {
 	t.Parallel()
 	b := startScripted(t)
 	p := open(t, b.addr(), eager)
 	storeOne(t, b, p)
-	result := sendLater(t, p, "stuck")
-	b.frozen.Store(true)
-	(<-b.attempts).respond(kerr.NotEnoughReplicas)
-	<-b.ignored
-	p.mu.Lock()
-	stuck := p.lanes[regularLane]
-	stuck.cohort.timer.Reset(0)
-	p.mu.Unlock()
-	wantOutcome(t, <-result, ErrNotStored, ErrTimeout, kerr.NotEnoughReplicas)
-	if stuck.closed != ErrTimeout {
-		t.Errorf("the client was closed with %v, want a timeout", stuck.closed)
-	}
-	b.frozen.Store(false)
-	storeOne(t, b, p)
-}
 
-// Closing a client would fail the records of its healthy partitions.
-func TestStuckClientStaysOpenWhileItStores(t *testing.T) {
-	addr := startScripted(t).addr()
-	for storing, want := range map[time.Duration]time.Duration{
-		0:               expiryGrace,
-		5 * expiryGrace: 6 * expiryGrace,
-		time.Hour:       expiryGraceMax,
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			p := open(t, addr, "")
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			stuck := p.lanes[regularLane]
-			p.joinCohort(stuck, time.Now())
-			sleep := func(d time.Duration) {
-				p.mu.Unlock()
-				defer p.mu.Lock()
-				time.Sleep(d)
-			}
-			sleep(cohortSpan + p.config.DeliveryTimeout + expiryGrace/2)
-			var waited time.Duration
-			for ; stuck.closed == nil; waited += expiryGrace {
-				if waited < storing {
-					stuck.ledger.batchesStored.Add(1)
-				}
-				sleep(expiryGrace)
-			}
-			if waited != want {
-				t.Errorf("storing for %v: closed %v after the expiry, want %v", storing, waited, want)
-			}
-		})
+	// The retry of this record needs a new connection, whose handshake the broker holds back.
+	lostResult := sendLater(t, p, "lost")
+	b.frozen.Store(true)
+	(<-b.attempts).conn.Close()
+	handshake := <-b.ignored
+	for handshake.Key() != kmsg.ApiVersions.Int16() {
+		handshake = <-b.ignored
+	}
+	expire(p)
+	wantOutcome(t, <-lostResult, ErrInDoubt, ErrTimeout)
+
+	b.frozen.Store(false)
+	handshake.respond()
+	if next := storeOne(t, b, p); !bytes.Contains(next.Records, []byte("stored")) || next.ProducerEpoch == 0 {
+		t.Errorf("the next batch has %q in epoch %d, want the new record in a new epoch", next.Records, next.ProducerEpoch)
 	}
 }
 
@@ -333,14 +247,14 @@ func TestRecordForStoppedBrokerIsNotStored(t *testing.T) {
 	b.listener.Close()
 	first.conn.Close()
 	p.config.DeliveryTimeout = 200 * time.Millisecond
-	for {
+	for sent := 1; ; sent++ {
 		err := <-sendLater(t, p, "x")
 		if errors.Is(err, ErrNotStored) && strings.Contains(err.Error(), "connection refused") {
 			wantOutcome(t, err, ErrNotStored, ErrTimeout)
 			return
 		}
-		if !errors.Is(err, ErrTimeout) || p.sent.Load() > 20 {
-			t.Fatalf("record %d: error = %v", p.sent.Load(), err)
+		if !errors.Is(err, ErrTimeout) || sent > 20 {
+			t.Fatalf("record %d: error = %v", sent, err)
 		}
 	}
 }

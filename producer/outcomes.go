@@ -1,156 +1,157 @@
 package producer
 
 import (
-	"encoding/binary"
-	"net"
-	"slices"
-	"sync"
+	"errors"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
-// ticketMin is the first ticket. It is far above any real offset.
-const ticketMin = 1 << 62
-
-// outcomeTable takes what a broker has said about each record of a batch past franz-go, which drops
-// unknown tagged fields. It is safe for concurrent use.
+// batchResult is the part of a batch from which the result of each record follows.
 //
-// franz-go does not say which response has finished a record, and batches can have equal records. But
-// it gives each record the response's base offset plus its index. So conn replaces the base offset by
-// a ticket, from a range that no other response has. If the ticket is 2^62+10, the record with the
-// offset 2^62+12 is the third of that very batch.
-type outcomeTable struct {
-	mu     sync.Mutex
-	issued int64 // the number of records in all batches so far
-	// batches is ordered by ticket. It has the batches whose records are not finished yet, and those
-	// whose response franz-go has ignored, until their partition finishes a later batch.
-	batches []describedBatch
+// A conflict fails without the other records. Suppose that the second record of the batch A, B, C is a
+// conflict:
+//
+//  1. The broker rejects the batch, and names B.
+//  2. The producer sends the same batch again, before all later ones, and adds that B is known.
+//  3. The broker stores A and C, and the producer fails B.
+//
+// Without idempotence, the broker goes to the third step at once. If the user may learn of no more
+// conflicts, the first step names every record with a known key, and all of those fail.
+// wire.KeySource.Isolates is the broker's side of this.
+type batchResult struct {
+	partition *partition
+	number    uint64 // counts the producer's batches
+	sends     []send
+
+	mayBeStored bool     // some attempt was written and not rejected
+	response    response // the latest one
+	// conflicts has the outcomes with which the batch was last rejected for its conflicts.
+	conflicts wire.Outcomes
+	// failure, if not nil, is why all records of the batch have failed. It is never sent again.
+	failure error
 }
 
-// describedBatch is an acknowledged batch whose response has outcomes.
-type describedBatch struct {
-	partition partitionID
-	ticket    int64
-	records   int64
-	base      int64 // the real base offset
-	hasNew    bool  // some record was stored
-	outcomes  wire.Outcomes
-	// rejects means that the conflicts in outcomes are rejected. known has the outcomes with which an
-	// earlier attempt was rejected, if any.
-	rejects bool
-	known   wire.Outcomes
+// send is what a batch keeps of a record besides its bytes.
+type send struct {
+	recipient
+	view      *keyView // nil unless the settings of a topic with idempotency keys are known
+	hasKey    bool     // the last header is Record.IdempotencyKey
+	mayDrop   bool     // the topic is expected to find an idempotency key in the record
+	pinned    bool     // Record.Partition was set
+	duplicate bool     // the offset proves that the record was dropped
 }
 
-// recordOutcome is what a response has said about one record.
-type recordOutcome struct {
-	offset  int64 // the real one
-	outcome wire.Outcome
-	// rejected means that the record is or may be a conflict, for which its send must fail.
-	rejected bool
-	// retried means that outcome comes from a rejection, and the accepted attempt has lost its
-	// response. That attempt has stored the record if its key had just expired.
-	retried bool
-}
+// errUncompared is the cause for a record that may be a rejected conflict.
+var errUncompared = errors.New("the topic has this idempotency key, but does not say whether with the same record key " +
+	"and value: this user has sent too many conflicts without READ on the topic")
 
-// add returns the ticket of a batch.
-func (t *outcomeTable) add(b describedBatch) (ticket int64) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+// conflictError makes the broker's error match ErrConflict too.
+type conflictError struct{ error }
 
-	b.ticket = ticketMin + t.issued
-	t.issued += b.records
-	t.batches = append(t.batches, b)
-	return b.ticket
-}
+func (e conflictError) Unwrap() []error { return []error{ErrConflict, e.error} }
 
-// take returns the outcome of a record, given the offset that franz-go has reported. described is
-// false if the response had no outcomes. The records of a partition must be taken in order.
-func (t *outcomeTable) take(reported int64) (r recordOutcome, described bool) {
-	if reported < ticketMin {
-		return recordOutcome{offset: reported}, false
+// resultOf returns the result of record i of a finished batch. The error is nil or a *SendError.
+func (b *batchResult) resultOf(i int) (Receipt, error) {
+	if b.failure != nil {
+		return b.failureOf(i)
 	}
 
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	at := slices.IndexFunc(t.batches, func(b describedBatch) bool { return reported < b.ticket+b.records })
-	if at < 0 || reported < t.batches[at].ticket {
-		return recordOutcome{offset: unknown}, false
+	name := b.partition.topic.name
+	s := &b.sends[i]
+	receipt := Receipt{Metadata: Metadata{Topic: name, Partition: b.partition.index, Offset: max(b.offsetOf(i), unknown), Duplicate: s.duplicate}}
+	if b.response.outcomes == nil && b.conflicts == nil { // an older broker, or a topic without idempotency keys
+		receipt.ConflictUnknown = s.mayDrop
+		return receipt, nil
 	}
-	b := t.batches[at]
-	index := reported - b.ticket
 
-	if index == b.records-1 {
-		t.batches = slices.DeleteFunc(t.batches, func(other describedBatch) bool {
-			return other.partition == b.partition && other.ticket <= b.ticket
-		})
+	outcome, rejected, retried := b.outcomeOf(i)
+	receipt.ConflictUnknown = outcome == wire.OutcomeUnknown || outcome == wire.OutcomeDropped
+	receipt.Conflict = outcome == wire.OutcomeConflict
+	if outcome != wire.OutcomeUnknown {
+		receipt.Duplicate = outcome != wire.OutcomeStored
 	}
-	return b.outcomeOf(index), true
+	if !rejected {
+		return receipt, nil
+	}
+
+	receipt.Offset = unknown
+	if receipt.Conflict {
+		return receipt, newSendError(name, retried, conflictError{withReason(kerr.InvalidRecord, wire.MsgKeyConflict)})
+	}
+	return receipt, newSendError(name, true, errUncompared)
 }
 
-// outcomeOf combines what the acknowledgment and an earlier rejection say about a record.
-func (b describedBatch) outcomeOf(index int64) recordOutcome {
-	r := recordOutcome{offset: b.offsetOf(index), outcome: b.outcomes.Of(int(index))}
-	known := b.known.Of(int(index))
+// failureOf is resultOf for a batch that has failed.
+func (b *batchResult) failureOf(i int) (Receipt, error) {
+	receipt := noReceipt(b.partition.topic.name)
+	cause := b.failure
+
+	if r := b.response; r.conflict != nil && *r.conflict == i && errors.Is(cause, r.err) {
+		receipt.Conflict = true
+		cause = conflictError{cause}
+	}
+	return receipt, newSendError(receipt.Topic, b.mayBeStored, cause)
+}
+
+// outcomeOf combines what the acknowledgment and an earlier rejection say about record i.
+//
+// rejected means that the record is or may be a conflict, for which its send must fail. retried means
+// that outcome comes from a rejection, and the accepted attempt has lost its response. That attempt has
+// stored the record if its key had just expired.
+func (b *batchResult) outcomeOf(i int) (outcome wire.Outcome, rejected, retried bool) {
+	known := b.conflicts.Of(i)
+
+	// The response to a retry describes no record. If it is too late to get an offset, it has no
+	// outcomes at all.
+	outcome = b.response.outcomes.Of(i)
+	if outcome == wire.OutcomeUnknown || b.response.outcomes == nil {
+		if known.MayConflict() {
+			return known, true, true
+		}
+		return wire.OutcomeUnknown, false, false
+	}
 
 	// A user without READ is told only once which of the dropped records are conflicts.
-	if r.outcome == wire.OutcomeDropped && known != wire.OutcomeStored {
-		r.outcome = known
+	if outcome == wire.OutcomeDropped && known != wire.OutcomeStored {
+		outcome = known
 	}
-
-	// The response to a retry describes no record.
-	r.rejected = b.rejects && r.outcome.MayConflict() || r.outcome == wire.OutcomeUnknown && known.MayConflict()
-	if r.rejected && r.outcome == wire.OutcomeUnknown {
-		r.outcome = known
-		r.retried = true
-	}
-	return r
+	return outcome, b.response.rejectsConflicts && outcome.MayConflict(), false
 }
 
-// offsetOf returns the offset of a record or of its original, which is negative if it is not known.
-func (b describedBatch) offsetOf(index int64) int64 {
-	if b.base < unknown { // isDuplicate relies on this mark of a batch of duplicates
-		return b.base
+// offsetOf returns the offset of record i or of its original, which is negative if it is not known.
+func (b *batchResult) offsetOf(i int) int64 {
+	r := &b.response
+	if r.base < 0 {
+		return r.base
 	}
 
 	// In a batch with new records, a dropped one leaves a gap, which says nothing about its original.
-	outcome := b.outcomes.Of(int(index))
-	if b.base < 0 || b.hasNew && outcome != wire.OutcomeStored && outcome != wire.OutcomeUnknown {
+	if outcome := r.outcomes.Of(i); r.hasNew && outcome != wire.OutcomeStored && outcome != wire.OutcomeUnknown {
 		return unknown
 	}
-	return b.base + index
+	return r.base + int64(i)
 }
 
-// withOutcomesRequest returns the parts of a produce request that asks for outcomes, given a whole
-// frame that ends without tagged fields.
-func withOutcomesRequest(frame []byte, known wire.KnownConflicts) net.Buffers {
-	body := frame[wire.LengthSize : len(frame)-1]
-	tags := wire.AppendIsolationRequest(nil, known)
-	length := binary.BigEndian.AppendUint32(nil, uint32(len(body)+len(tags)))
-	return net.Buffers{length, body, tags}
-}
+// markDuplicates finds the records of a stored batch whose offsets prove that they were not stored
+// again. It must be called in the order of each partition.
+func (b *recordBatch) markDuplicates(now time.Time) {
+	for i := range b.sends {
+		s := &b.sends[i]
+		offset := b.offsetOf(i)
 
-// settle sets the offset of an acknowledged record, and what is known of its outcome. It must be
-// called in the order of each partition. p.mu must be held.
-func (p *Producer) settle(s *send) {
-	r, described := s.client.ledger.outcomes.take(s.record.Offset)
-	s.record.Offset = r.offset
+		// A batch of only duplicates has the base offset -2^31.
+		if offset < 0 || !s.view.describes(b.partition, now) {
+			s.duplicate = offset < unknown
+			continue
+		}
 
-	// This runs for every record, because it also keeps track of the committed offsets.
-	s.duplicate = p.isDuplicate(s)
-
-	switch {
-	case !described: // an older broker, or a topic without idempotency keys
-		s.conflictUnknown = s.keys != nil || p.options.FindDuplicates
-	case r.outcome == wire.OutcomeUnknown:
-		s.conflictUnknown = true
-	default:
-		s.duplicate = r.outcome != wire.OutcomeStored
-		s.conflict = r.outcome == wire.OutcomeConflict
-		s.conflictUnknown = r.outcome == wire.OutcomeDropped
-	}
-
-	if r.rejected {
-		s.reject(r)
+		end := &s.view.ends[b.partition.index]
+		s.duplicate = offset < *end
+		if b.id != noProducerID { // which keeps later records behind this one
+			*end = max(*end, offset+1)
+		}
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/oncemqtest"
 )
 
@@ -48,31 +47,5 @@ func TestReceiptTellsConflictsOrSaysThatItCannot(t *testing.T) {
 	cluster.DropNextProduceResponse()
 	if got, err := p.SendWithReceipt(t.Context(), record); err != nil || !got.ConflictUnknown {
 		t.Errorf("after a lost response: SendWithReceipt() = %+v, %v; want an unknown outcome", got, err)
-	}
-}
-
-// franz-go ignores the response for a batch if an earlier one of its partition has failed.
-func TestOutcomeTableForgetsIgnoredResponses(t *testing.T) {
-	var table outcomeTable
-	add := func(partition int32, base int64) int64 {
-		return table.add(describedBatch{partition: partitionID{index: partition}, records: 1, base: base, hasNew: true})
-	}
-	ignored, other, retried := add(0, 10), add(1, 20), add(0, 30)
-
-	for _, c := range []struct {
-		ticket, offset int64
-		known          bool
-	}{
-		{ticket: retried, offset: 30, known: true},
-		{ticket: ignored, offset: unknown, known: false},
-		{ticket: other, offset: 20, known: true},
-		{ticket: 7, offset: 7, known: false},
-	} {
-		if r, known := table.take(c.ticket); r.offset != c.offset || r.outcome != wire.OutcomeStored || known != c.known {
-			t.Errorf("take(%d) = %d, %d, %v; want offset %d, known %v", c.ticket, r.offset, r.outcome, known, c.offset, c.known)
-		}
-	}
-	if len(table.batches) > 0 {
-		t.Errorf("the table still has %+v", table.batches)
 	}
 }

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
@@ -21,57 +23,65 @@ const (
 	clusterIDResponseBytesMax = 1 << 20
 )
 
-// checkPin returns an error if a produce request must not be written. Unless the connection has
-// merely failed, the error wraps producerconfig.ErrPinned.
-//
-// A request names its topic by ID, but a restored or forked cluster has the same topic IDs, and may
-// have the same addresses. So each connection also asks for the cluster ID, before its first
-// request.
-func (c *conn) checkPin(r produceRequest) error {
-	pin := c.options.Pin
+// checkPin returns an error that wraps producerconfig.ErrPinned if batches must not be written now. pin
+// may be nil.
+func checkPin(pin *producerconfig.Pin, batches []*recordBatch) error {
 	if pin == nil {
 		return nil
 	}
 
-	for partition := range r.batches {
-		if partition.topicID != pin.TopicID {
+	for _, b := range batches {
+		if b.partition.topic.id != pin.TopicID {
 			return fmt.Errorf("%w: the topic has another ID", producerconfig.ErrPinned)
 		}
 	}
-
-	if !c.inPinnedCluster {
-		id, err := c.askClusterID()
-		if err != nil {
-			return fmt.Errorf("ask for the cluster ID: %w", err)
-		}
-		if id != pin.ClusterID {
-			return fmt.Errorf("%w: broker %s belongs to cluster %q, not to %q", producerconfig.ErrPinned, c.RemoteAddr(), id, pin.ClusterID)
-		}
-		c.inPinnedCluster = true
-	}
-
-	// This comes last, because the steps before it can wait.
 	if pin.Expired() {
 		return fmt.Errorf("%w: the time for sending these records has passed", producerconfig.ErrPinned)
 	}
 	return nil
 }
 
-// askClusterID sends a Metadata request of its own. No other request may be in flight, so that
-// franz-go does not read the response.
-func (c *conn) askClusterID() (string, error) {
-	if err := c.SetReadDeadline(time.Now().Add(c.config.RequestTimeout)); err != nil {
+// pinnedCluster closes every connection to another cluster than that of Options.Pin. A request names its
+// topic by ID, but a restored or forked cluster has the same topic IDs, and may have the same addresses.
+type pinnedCluster struct{ sender *sender }
+
+// OnBrokerConnect implements kgo.HookBrokerConnect. franz-go calls it after the login, and uses the
+// connection only afterward.
+func (p pinnedCluster) OnBrokerConnect(broker kgo.BrokerMetadata, _ time.Duration, conn net.Conn, err error) {
+	if err != nil {
+		return
+	}
+
+	s := p.sender
+	id, err := askClusterID(conn, s.config)
+	if err == nil && id == s.options.Pin.ClusterID {
+		return
+	}
+	_ = conn.Close() // the request fails either way
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil {
+		s.problem = fmt.Errorf("ask broker %s for the cluster ID: %w", addressOf(broker), err)
+		return
+	}
+	s.abort(fmt.Errorf("%w: broker %s belongs to cluster %q, not to %q", producerconfig.ErrPinned, addressOf(broker), id, s.options.Pin.ClusterID))
+}
+
+// askClusterID sends a Metadata request on a connection that has no other in flight.
+func askClusterID(conn net.Conn, config *producerconfig.Config) (string, error) {
+	if err := conn.SetReadDeadline(time.Now().Add(config.RequestTimeout)); err != nil {
 		return "", err
 	}
 
 	request := &kmsg.MetadataRequest{Version: clusterIDVersion, Topics: []kmsg.MetadataRequestTopic{}}
-	formatter := kmsg.NewRequestFormatter(kmsg.FormatterClientID(c.config.ClientID))
-	if _, err := c.Conn.Write(formatter.AppendRequest(nil, request, 0)); err != nil {
+	formatter := kmsg.NewRequestFormatter(kmsg.FormatterClientID(config.ClientID))
+	if _, err := conn.Write(formatter.AppendRequest(nil, request, 0)); err != nil {
 		return "", err
 	}
 
 	var length [wire.LengthSize]byte
-	if _, err := io.ReadFull(c.Conn, length[:]); err != nil {
+	if _, err := io.ReadFull(conn, length[:]); err != nil {
 		return "", err
 	}
 	size := binary.BigEndian.Uint32(length[:])
@@ -79,7 +89,7 @@ func (c *conn) askClusterID() (string, error) {
 		return "", fmt.Errorf("unexpected frame of %d bytes", size)
 	}
 	frame := kbin.Reader{Src: make([]byte, size)}
-	if _, err := io.ReadFull(c.Conn, frame.Src); err != nil {
+	if _, err := io.ReadFull(conn, frame.Src); err != nil {
 		return "", err
 	}
 
@@ -91,5 +101,5 @@ func (c *conn) askClusterID() (string, error) {
 	if response.ClusterID == nil {
 		return "", errors.New("the broker has none")
 	}
-	return *response.ClusterID, c.SetReadDeadline(time.Time{})
+	return *response.ClusterID, conn.SetReadDeadline(time.Time{})
 }

@@ -53,7 +53,7 @@ func TestPinnedProducerWritesOnlyToItsTopicAndInTime(t *testing.T) {
 		_, err := p.Send(t.Context(), Record{Topic: "t"})
 
 		if c.failure != "" {
-			wantOutcome(t, err, ErrInDoubt, producerconfig.ErrPinned)
+			wantOutcome(t, err, map[bool]error{false: ErrNotStored, true: ErrInDoubt}[c.loseResponse], producerconfig.ErrPinned)
 		}
 		if records := len(cluster.Records("t")); records != c.records || err != nil && (c.failure == "" || !strings.Contains(err.Error(), c.failure)) {
 			t.Errorf("the topic has %d records after the error %v, want %d and %q", records, err, c.records, c.failure)

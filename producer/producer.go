@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
@@ -22,28 +22,20 @@ import (
 type Producer struct {
 	options producerconfig.Options
 	config  *producerconfig.Config
-	backoff func(failures int) time.Duration
 
 	closing      context.Context // ends when the producer stops taking records
 	startClosing context.CancelFunc
-	background   sync.WaitGroup // topic lookups and the closing of clients
-	sent         atomic.Uint64  // number of the last record that entered the buffer; set under mu
-	// topicNames maps the IDs in produce requests to names, for the topics that were looked up.
-	topicNames sync.Map
 	// viewFailed means that optionalView has given up.
 	viewFailed atomic.Bool
 
 	mu      sync.Mutex
-	lanes   [laneCount]*client // nil until needed
-	clients []*client          // all that are open, including retired ones
-	topics  map[string]*topic
+	sender  *sender
 	lookups map[string]*lookup
 	// keyViews and keyLookups have only topics to which records with idempotency keys were sent.
 	keyViews   map[string]*keyView
 	keyLookups map[string]*keyLookup
 	buffer     buffer
 	results    results
-	suspension lingerSuspension
 }
 
 // Option changes how [New] creates a producer.
@@ -63,8 +55,7 @@ var producers atomic.Int64
 // not connect to a broker until the first send. Invalid properties give a [*ConfigError].
 func New(properties map[string]string, options ...Option) (*Producer, error) {
 	p := &Producer{
-		topics: make(map[string]*topic), lookups: make(map[string]*lookup),
-		keyViews: make(map[string]*keyView), keyLookups: make(map[string]*keyLookup),
+		lookups: make(map[string]*lookup), keyViews: make(map[string]*keyView), keyLookups: make(map[string]*keyLookup),
 	}
 	p.options.Random = rand.Float64
 	for _, option := range options {
@@ -75,17 +66,14 @@ func New(properties map[string]string, options ...Option) (*Producer, error) {
 	}
 	p.options.Logger = cmp.Or(p.options.Logger, slog.Default())
 	p.config = p.options.Config
+
+	var err error
 	if p.config == nil {
-		var err error
 		if p.config, err = parse(properties, p.options.Security, p.options.Logger); err != nil {
 			return nil, err
 		}
 	}
-	p.backoff = producerconfig.Backoff(p.config.RetryBackoff, p.config.RetryBackoffMax, p.options.Random)
-	for name, bytesMax := range p.options.Topics {
-		p.topics[name] = newTopic(p.config, bytesMax)
-	}
-	if _, err := p.clientOf(regularLane); err != nil {
+	if p.sender, err = newSender(&p.mu, p.config, &p.options, p.finish); err != nil {
 		return nil, err
 	}
 	p.closing, p.startClosing = context.WithCancel(context.Background())
@@ -107,9 +95,7 @@ func parse(properties map[string]string, built clientsecurity.Layers, logger *sl
 }
 
 // Send sends a record and waits for its acknowledgment. It first blocks as [Producer.SendAsync]
-// does, and then waits for at most delivery.timeout.ms. A broker that does not respond can add a
-// second to that, or up to 30 seconds while other brokers store records. The error is a
-// [*SendError].
+// does, and then waits for at most delivery.timeout.ms. The error is a [*SendError].
 //
 // If ctx ends before the record has entered the buffer, the error matches [ErrNotStored]. If it
 // ends later, the error matches [ErrInDoubt], and the producer keeps trying to deliver the record.
@@ -122,39 +108,38 @@ func parse(properties map[string]string, built clientsecurity.Layers, logger *sl
 // Each call waits for linger.ms and a round trip. For throughput, use SendAsync or several
 // goroutines.
 func (p *Producer) Send(ctx context.Context, r Record) (Metadata, error) {
-	receipt, err := p.sendAndWait(ctx, r, recipient{})
+	receipt, err := p.sendAndWait(ctx, r)
 	return receipt.Metadata, err
 }
 
 // SendWithReceipt is like [Producer.Send], but also reports whether the record is a conflict.
 func (p *Producer) SendWithReceipt(ctx context.Context, r Record) (Receipt, error) {
-	return p.sendAndWait(ctx, r, recipient{})
+	return p.sendAndWait(ctx, r)
 }
 
-func (p *Producer) sendAndWait(ctx context.Context, r Record, to recipient) (Receipt, error) {
-	finished := make(chan struct{})
-	to.finished = finished
-	s, err := p.start(ctx, &r, to)
-	if err != nil {
-		return noReceipt(r.Topic), err
+func (p *Producer) sendAndWait(ctx context.Context, r Record) (Receipt, error) {
+	finished := make(chan result, 1)
+	if err := p.start(ctx, &r, recipient{finished: finished}); err != nil {
+		return noReceipt(r.Topic), newSendError(r.Topic, false, err)
 	}
+
 	select {
-	case <-finished:
+	case result := <-finished:
+		return result.receipt, result.err
 	case <-ctx.Done():
-		select {
-		case <-finished:
-		default:
-			return noReceipt(r.Topic), newSendError(r.Topic, true, withProblem(ctx.Err(), s.client.ledger.lastProblem()))
-		}
 	}
-	defer s.release()
-	return p.result(s)
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(finished) > 0 {
+		result := <-finished
+		return result.receipt, result.err
+	}
+	return noReceipt(r.Topic), newSendError(r.Topic, true, withProblem(ctx.Err(), p.sender.anyProblem()))
 }
 
 // SendAsync puts a record into the buffer and returns. It blocks for at most max.block.ms while the
-// topic's metadata is unknown or the buffer is full, and ctx limits only that wait. A topic's first
-// record above batch.size also waits for the earlier ones, as may later records if the topic's
-// max.message.bytes is below max.request.size.
+// topic's metadata is unknown or the buffer is full, and ctx limits only that wait.
 //
 // done is called exactly once, with the result that [Producer.Send] would return. If done is nil,
 // the next [Producer.Flush] or [Producer.Close] reports a failure in a [*FlushError].
@@ -174,131 +159,85 @@ func (p *Producer) SendAsyncWithReceipt(ctx context.Context, r Record, done func
 }
 
 func (p *Producer) sendAsync(ctx context.Context, r *Record, to recipient) {
-	_, err := p.start(ctx, r, to)
+	err := p.start(ctx, r, to)
 	switch {
 	case err == nil:
 	case to.hasCallback():
-		to.call(noReceipt(r.Topic), err)
+		to.call(noReceipt(r.Topic), newSendError(r.Topic, false, err))
 	default:
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.addFailure(*r, err)
+		p.addFailure(*r, newSendError(r.Topic, false, err))
 	}
 }
 
-// recipient says who gets the result of a record. At most one of its fields is set.
-type recipient struct {
-	done            func(Metadata, error) // for SendAsync
-	doneWithReceipt func(Receipt, error)  // for SendAsyncWithReceipt
-	finished        chan struct{}         // for Send and SendWithReceipt
-}
-
-func (r *recipient) hasCallback() bool { return r.done != nil || r.doneWithReceipt != nil }
-
-// call runs the callback.
-func (r *recipient) call(receipt Receipt, err error) {
-	if r.done != nil {
-		r.done(receipt.Metadata, err)
-	} else {
-		r.doneWithReceipt(receipt, err)
+// start puts a record into a batch. After an error the record is not stored.
+func (p *Producer) start(ctx context.Context, r *Record, to recipient) error {
+	if err := r.check(); err != nil {
+		return err
 	}
-}
 
-// send is the state of one record, from Send or SendAsync until its result is delivered.
-type send struct {
-	record      kgo.Record
-	payload     *payload // has the bytes of record
-	bytes       int      // of the key, value and headers
-	batchBytes  int      // see producerconfig.BatchBytes
-	partition   int32    // Record.Partition, or unknown
-	noPartition bool     // the topic does not have that partition
+	s := send{recipient: to, hasKey: r.IdempotencyKey != "", pinned: r.Partition != nil}
+	s.mayDrop = s.hasKey || p.options.FindDuplicates
 
-	number uint64 // see Producer.sent
-	topic  *topic
-	keys   *keyView // nil without an idempotency key, which is otherwise the last header
-	view   *keyView // keys, or else the result of optionalView
-	client *client
-	cohort *cohort
-
-	recipient
-	failure *SendError
-	key     batchKey // set if franz-go has failed the record
-	// rejected means that the broker has acknowledged the batch without this record, so that failure
-	// needs no outcome from the ledger.
-	rejected bool
-
-	duplicate, conflict, conflictUnknown bool // as in Receipt
-}
-
-// sends holds zeroed sends, whose allocation would dominate the cost of a small record. The context
-// of each one's record leads back to it. That context never changes, because franz-go may still use
-// it after the record has finished.
-var sends = sync.Pool{New: func() any {
-	s := new(send)
-	s.record.Context = context.WithValue(context.Background(), sendKey{}, s)
-	return s
-}}
-
-type sendKey struct{}
-
-func sendOf(r *kgo.Record) *send { return r.Context.Value(sendKey{}).(*send) }
-
-// partitionName returns the partition of a record that franz-go has finished.
-func (s *send) partitionName() partitionName {
-	return partitionName{s.record.Topic, s.record.Partition}
-}
-
-// release recycles a send whose result has been delivered.
-func (s *send) release() {
-	*s = send{record: kgo.Record{Context: s.record.Context}}
-	sends.Put(s)
-}
-
-// start passes a record to franz-go. After an error the record is not stored.
-func (p *Producer) start(ctx context.Context, r *Record, to recipient) (*send, *SendError) {
-	var (
-		s        *send
-		keys     *keyView
-		deadline time.Time // of max.block.ms, if a wait may have used some of it
-	)
-	err := r.check()
-	if err == nil && r.IdempotencyKey != "" {
+	var deadline time.Time // of max.block.ms, if a wait may have used some of it
+	var err error
+	if s.hasKey {
 		deadline = time.Now().Add(p.config.MaxBlock)
-		keys, err = p.awaitKeys(ctx, r.Topic, deadline)
+		if s.view, err = p.awaitKeys(ctx, r.Topic, deadline); err != nil {
+			return err
+		}
+	} else {
+		s.view = p.optionalView(ctx, r.Topic)
 	}
-	if err == nil {
-		s, err = newSend(p.config, r, keys)
+
+	var encodable encodableRecord
+	if err := encodable.set(p.config, r, s.view); err != nil {
+		return err
 	}
-	if err == nil {
-		s.recipient, s.view = to, cmp.Or(keys, p.optionalView(ctx, r.Topic))
-		err = p.admit(ctx, s, deadline)
-	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	t, err := p.admit(ctx, r.Topic, encodable.payloadBytes, deadline)
 	if err != nil {
-		return nil, newSendError(r.Topic, false, err)
+		return err
 	}
-	// franz-go fails a whole partition when the context of its first record ends, so it never gets
-	// the caller's.
-	s.client.kafka.Produce(s.cohort.Context, &s.record, s.client.promise)
-	return s, nil
+
+	// The view may be that of a deleted topic, and the new one may ignore keys.
+	if s.hasKey && s.view.topicID != t.id {
+		delete(p.keyViews, r.Topic)
+		return kerr.UnknownTopicID
+	}
+
+	partition, err := p.choosePartition(t, r, &encodable)
+	if err != nil {
+		return err
+	}
+	p.buffer.bytes += encodable.payloadBytes
+	p.buffer.records++
+
+	if b := p.sender.add(partition, &encodable, s); b != nil {
+		p.results.open++
+		p.sender.schedule(b)
+	}
+	return nil
 }
 
-func (p *Producer) result(s *send) (Receipt, error) {
-	if s.failure != nil {
-		receipt := noReceipt(s.record.Topic)
-		receipt.Conflict = s.conflict
-		if s.rejected {
-			receipt.Partition = s.record.Partition
-			receipt.Duplicate = s.duplicate
-			receipt.ConflictUnknown = s.conflictUnknown
-		}
-		return receipt, s.failure
+// choosePartition returns the partition for a record. p.mu must be held.
+func (p *Producer) choosePartition(t *topic, r *Record, encodable *encodableRecord) (*partition, error) {
+	switch {
+	case r.Partition != nil && int(*r.Partition) >= len(t.partitions):
+		p.sender.refreshSoon() // the partition may be new
+		p.sender.dispatch()
+		return nil, fmt.Errorf("the topic has no partition %d: %w", *r.Partition, kerr.UnknownTopicOrPartition)
+	case r.Partition != nil:
+		return t.partitions[*r.Partition], nil
+	case r.Key != nil:
+		return t.partitionOf(r.Key), nil
+	case r.IdempotencyKey != "":
+		return t.partitionOf(encodable.Headers[len(encodable.Headers)-1].Value), nil
 	}
-
-	stored := Metadata{Topic: s.record.Topic, Partition: s.record.Partition, Offset: max(s.record.Offset, unknown), Duplicate: s.duplicate}
-	if p.config.Acks == producerconfig.AcksNone {
-		stored.Offset = unknown
-	}
-	return Receipt{Metadata: stored, Conflict: s.conflict, ConflictUnknown: s.conflictUnknown}, nil
+	return t.stickyPartition(encodable.fieldBytes, p.options.Random), nil
 }
 
 func noReceipt(topic string) Receipt {

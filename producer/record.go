@@ -9,7 +9,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
-	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // Record is a record to send. The producer copies it, so the caller may reuse its slices as soon as
@@ -108,57 +107,41 @@ func (r *Record) check() error {
 	return nil
 }
 
-// newSend copies r and validates its size. keys is nil unless r has an idempotency key.
-func newSend(config *producerconfig.Config, r *Record, keys *keyView) (*send, error) {
-	if keys != nil && keys.noHeader != nil {
-		return nil, keys.noHeader
-	}
-	// The broker would reject the record's whole batch, which fails the records behind it too.
-	if keys != nil && keys.topicScope && len(r.IdempotencyKey) > wire.TopicKeyBytesMax {
-		return nil, withReason(kerr.InvalidRecord,
-			fmt.Sprintf("the idempotency key has %d bytes, and dedup.scope=topic allows %d", len(r.IdempotencyKey), wire.TopicKeyBytesMax))
-	}
-	s := sends.Get().(*send)
-	s.partition, s.bytes = unknown, len(r.Key)+len(r.Value)
-	s.record.Topic, s.record.Partition = r.Topic, unknown
-	s.record.Key, s.record.Value, s.record.Timestamp = r.Key, r.Value, r.Timestamp
-	if r.Partition != nil {
-		s.partition = *r.Partition
-	}
-	if len(r.Headers) > 0 {
-		s.record.Headers = make([]kgo.RecordHeader, len(r.Headers))
-		for i, h := range r.Headers {
-			s.record.Headers[i] = kgo.RecordHeader(h)
-			s.bytes += len(h.Key) + len(h.Value)
-		}
-	}
-	s.keys = keys
-	if keys != nil {
-		s.record.Headers = append(s.record.Headers, kgo.RecordHeader{Key: keys.header, Value: []byte(r.IdempotencyKey)})
-		s.bytes += len(keys.header) + len(r.IdempotencyKey)
-	}
-	s.batchBytes = producerconfig.BatchBytes(&s.record)
-	if limit := config.RecordLimit(r.Topic); s.batchBytes > limit.BatchBytesMax() {
-		return nil, fmt.Errorf("record too large: %d bytes take %d with their framing, and the limit is %d (%s): %w",
-			s.bytes, s.batchBytes+limit.Overhead, limit.Bytes, limit.Name, kerr.MessageTooLarge)
-	}
-	s.payload = newPayload(s.bytes)
-	s.payload.take(&s.record)
-	return s, nil
+// encodableRecord is a Record with its idempotency key as a header, and its sizes. It shares its bytes
+// with the Record.
+type encodableRecord struct {
+	kgo.Record
+	payloadBytes int // of the key, the value and the headers, which is what buffer.memory counts
+	fieldBytes   int // see producerconfig.FieldBytes
 }
 
-// original reverses newSend. The result shares its bytes with s.
-func (s *send) original() Record {
-	r := Record{Topic: s.record.Topic, Key: s.record.Key, Value: s.record.Value, Timestamp: s.record.Timestamp}
-	if s.partition != unknown {
-		r.Partition = new(s.partition)
-	}
-	for i, h := range s.record.Headers {
-		if s.keys != nil && i == len(s.record.Headers)-1 {
-			r.IdempotencyKey = string(h.Value)
-		} else {
-			r.Headers = append(r.Headers, Header(h))
+// set converts r and validates its size. keys must not be nil if r has an idempotency key.
+func (e *encodableRecord) set(config *producerconfig.Config, r *Record, keys *keyView) error {
+	e.Key, e.Value, e.Timestamp = r.Key, r.Value, r.Timestamp
+	if len(r.Headers) > 0 {
+		e.Headers = make([]kgo.RecordHeader, len(r.Headers), len(r.Headers)+1)
+		for i, h := range r.Headers {
+			e.Headers[i] = kgo.RecordHeader(h)
 		}
 	}
-	return r
+
+	if r.IdempotencyKey != "" {
+		if err := keys.check(r.IdempotencyKey); err != nil {
+			return err
+		}
+		e.Headers = append(e.Headers, kgo.RecordHeader{Key: keys.header, Value: []byte(r.IdempotencyKey)})
+	}
+
+	e.payloadBytes = len(r.Key) + len(r.Value)
+	for _, h := range e.Headers {
+		e.payloadBytes += len(h.Key) + len(h.Value)
+	}
+	e.fieldBytes = producerconfig.FieldBytes(&e.Record)
+
+	size := producerconfig.BatchBytesFor(e.fieldBytes)
+	if limit := config.RecordLimit(r.Topic); size > limit.BatchBytesMax() {
+		return fmt.Errorf("record too large: %d bytes take %d with their framing, and the limit is %d (%s): %w",
+			e.payloadBytes, size+limit.Overhead, limit.Bytes, limit.Name, kerr.MessageTooLarge)
+	}
+	return nil
 }

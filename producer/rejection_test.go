@@ -3,7 +3,6 @@ package producer
 import (
 	"context"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -18,7 +17,7 @@ type rejection struct {
 }
 
 // startRejection returns once a record of another topic, whose response follows the rejection, has
-// its result. That shows that franz-go has failed both batches, and that other partitions go on.
+// its result. That shows that the producer has failed both batches, and that other partitions go on.
 func startRejection(t *testing.T, properties string) rejection {
 	t.Helper()
 	b := startScripted(t)
@@ -39,7 +38,7 @@ func startRejection(t *testing.T, properties string) rejection {
 	return rejection{b, p, behind, []<-chan error{first, second}}
 }
 
-// franz-go gives a batch's error to the batches in flight behind it, and ignores their responses.
+// The batches in flight behind a rejected one fail with its error, and their responses decide their outcome.
 func TestOutcomeBehindRejectedBatch(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -52,11 +51,7 @@ func TestOutcomeBehindRejectedBatch(t *testing.T) {
 		"request timeout":     {"", func(r rejection) { r.behind.respond(kerr.RequestTimedOut) }, ErrInDoubt},
 		"lost response":       {"", func(r rejection) { r.behind.conn.Close() }, ErrInDoubt},
 		"without idempotence": {"enable.idempotence=false", func(r rejection) { r.behind.respond(nil) }, ErrInDoubt},
-		"delivery timeout": {"", func(r rejection) {
-			r.producer.mu.Lock()
-			defer r.producer.mu.Unlock()
-			r.producer.lanes[regularLane].cohort.timer.Reset(0)
-		}, ErrInDoubt},
+		"delivery timeout":    {"", func(r rejection) { expire(r.producer) }, ErrInDoubt},
 		"shutdown": {"", func(r rejection) {
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
@@ -78,17 +73,13 @@ func TestResultsBehindUndecidedRecordsKeepTheirOrder(t *testing.T) {
 	t.Parallel()
 	r := startRejection(t, "")
 	p := r.producer
-	later, err := newSend(p.config, &Record{Topic: "t"}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
 	inOrder := make(chan bool, 1)
-	later.done = func(Metadata, error) { inOrder <- len(r.results[1]) == 1 }
-	if err := p.admit(t.Context(), later, time.Time{}); err != nil {
-		t.Fatal(err)
-	}
-	later.record.Partition = 0
-	p.finish(&later.record, kerr.TopicAuthorizationFailed)
+	p.SendAsync(t.Context(), Record{Topic: "t"}, func(Metadata, error) { inOrder <- len(r.results[1]) == 1 })
+
+	p.mu.Lock()
+	p.sender.abort(kerr.TopicAuthorizationFailed)
+	p.mu.Unlock()
+
 	r.behind.respond(kerr.OutOfOrderSequenceNumber)
 	if !<-inOrder {
 		t.Error("the later record got its result first")

@@ -18,12 +18,20 @@ type scriptedBroker struct {
 	attempts chan attempt
 	// While frozen is set, requests other than Produce get no response and are sent to ignored.
 	frozen  atomic.Bool
-	ignored chan kmsg.Request
+	ignored chan ignoredCall
+	// producerIDs counts the producer IDs that it has issued.
+	producerIDs atomic.Int64
 	// logins counts the logins, each of which expires at once. They fail while refusing is set.
 	logins   atomic.Int32
 	refusing atomic.Bool
 	// keyed, if set, describes the topics further, and makes produce requests use topic IDs.
 	keyed atomic.Pointer[keyedTopic]
+}
+
+// ignoredCall is a request that a frozen broker has not responded to.
+type ignoredCall struct {
+	kmsg.Request
+	respond func()
 }
 
 // attempt is a batch that waits for the test's response.
@@ -39,36 +47,39 @@ func startScripted(t *testing.T) *scriptedBroker { return startScriptedTLS(t, ni
 
 func startScriptedTLS(t *testing.T, config *tls.Config) *scriptedBroker {
 	t.Helper()
-	b := &scriptedBroker{attempts: make(chan attempt, 100), ignored: make(chan kmsg.Request, 100)}
-	var connections atomic.Int64
+	b := &scriptedBroker{attempts: make(chan attempt, 100), ignored: make(chan ignoredCall, 100)}
 	b.listener = kafkatest.Listen(t, func(conn net.Conn) {
 		if config != nil {
 			conn = tls.Server(conn, config)
 		}
-		b.serve(t, conn, connections.Add(1)-1) // until the producer's cleanup closes the connection
+		b.serve(t, conn) // until the producer's cleanup closes the connection
 	})
 	return b
 }
 
 func (b *scriptedBroker) addr() string { return b.listener.Addr().String() }
 
-func (b *scriptedBroker) serve(t *testing.T, conn net.Conn, producerID int64) {
+func (b *scriptedBroker) serve(t *testing.T, conn net.Conn) {
 	for call := range kafkatest.Calls(t, conn) {
 		request, response := call.Request, call.Request.ResponseKind()
 		write := func() { call.Respond(response) }
 		if produce, ok := request.(*kmsg.ProduceRequest); ok {
-			b.queue(conn, produce.Topics[0], response.(*kmsg.ProduceResponse), write)
+			if len(produce.Topics) == 0 { // its batches have failed before the write
+				write()
+			} else {
+				b.queue(conn, produce.Topics[0], response.(*kmsg.ProduceResponse), write)
+			}
 			continue
 		}
-		if b.frozen.Load() {
-			b.ignored <- request
-			continue
-		}
-		b.fill(conn, request, response, producerID)
+		b.fill(conn, request, response)
 		if topic := b.keyed.Load(); topic != nil {
 			topic.fill(request, response)
 		}
-		write()
+		if b.frozen.Load() {
+			b.ignored <- ignoredCall{Request: request, respond: write}
+		} else {
+			write()
+		}
 	}
 }
 
@@ -93,7 +104,7 @@ func (b *scriptedBroker) queue(conn net.Conn, topic kmsg.ProduceRequestTopic, re
 	b.attempts <- a
 }
 
-func (b *scriptedBroker) fill(conn net.Conn, request kmsg.Request, response kmsg.Response, producerID int64) {
+func (b *scriptedBroker) fill(conn net.Conn, request kmsg.Request, response kmsg.Response) {
 	switch response := response.(type) {
 	case *kmsg.ApiVersionsResponse:
 		for key, version := range map[kmsg.Key]int16{
@@ -107,7 +118,7 @@ func (b *scriptedBroker) fill(conn net.Conn, request kmsg.Request, response kmsg
 			response.ErrorCode = kerr.SaslAuthenticationFailed.Code
 		}
 	case *kmsg.InitProducerIDResponse:
-		response.ProducerID, response.ProducerEpoch = producerID, 0
+		response.ProducerID, response.ProducerEpoch = b.producerIDs.Add(1), 0
 	case *kmsg.MetadataResponse:
 		response.Brokers = []kmsg.MetadataResponseBroker{{Host: "127.0.0.1", Port: int32(conn.LocalAddr().(*net.TCPAddr).Port)}}
 		for _, topic := range request.(*kmsg.MetadataRequest).Topics {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strconv"
 	"sync"
 	"time"
 
@@ -69,12 +70,12 @@ func WithToken(token func(context.Context) (string, error)) Option {
 }
 
 // explainSecurity adds what to do to a failed login or a denial.
-func (p *Producer) explainSecurity(topic string, err error) error {
-	if refusal := p.config.Security.Classify(err); refusal != nil && !isRefusal(err) {
+func explainSecurity(security *clientsecurity.Config, topic string, err error) error {
+	if refusal := security.Classify(err); refusal != nil && !isRefusal(err) {
 		return refusal
 	}
 	if clientsecurity.Denied(err) {
-		return fmt.Errorf("%w; %s", shortError{cause: err, topic: topic}, p.config.Security.GrantAdvice("--produce", "--topic", topic))
+		return fmt.Errorf("%w; %s", shortError{cause: err, topic: topic}, security.GrantAdvice("--produce", "--topic", topic))
 	}
 	return err
 }
@@ -100,11 +101,10 @@ func isRefusal(err error) bool {
 	return ok
 }
 
-// refusals closes a client that no broker accepts, whose records franz-go would retry until they
-// time out. While any broker may still accept it, a refusal is only the last error.
+// refusals aborts a sender that no broker accepts, which would otherwise retry until its records time
+// out. While any broker may still accept it, a refusal is only the last error.
 type refusals struct {
-	producer *Producer
-	client   *client
+	sender *sender
 
 	mu      sync.Mutex
 	brokers map[int32]*brokerState // by node ID
@@ -117,13 +117,14 @@ type brokerState struct {
 	examined time.Time
 }
 
-func newRefusals(p *Producer, c *client) *refusals {
-	return &refusals{producer: p, client: c, brokers: make(map[int32]*brokerState)}
+func newRefusals(s *sender) *refusals {
+	return &refusals{sender: s, brokers: make(map[int32]*brokerState)}
 }
 
 // OnBrokerConnect implements kgo.HookBrokerConnect.
 func (r *refusals) OnBrokerConnect(broker kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
 	if err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, kgo.ErrClientClosed) {
+		r.noteProblem(fmt.Errorf("broker %s is unreachable: %w", addressOf(broker), err))
 		r.noteFailure(broker, err)
 	}
 }
@@ -144,7 +145,7 @@ func (r *refusals) OnBrokerRead(broker kgo.BrokerMetadata, key int16, _ int, _, 
 }
 
 func (r *refusals) noteFailure(broker kgo.BrokerMetadata, err error) {
-	security, address, now := r.producer.config.Security, addressOf(broker), time.Now()
+	security, address, now := r.sender.config.Security, addressOf(broker), time.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	state, known := r.brokers[broker.NodeID]
@@ -167,8 +168,18 @@ func (r *refusals) noteFailure(broker kgo.BrokerMetadata, err error) {
 			r.conclude(address, state, refusal)
 		})
 	case state.refusal != nil:
-		r.client.ledger.noteProblem(state.refusal)
+		r.noteProblem(state.refusal)
 	}
+}
+
+func (r *refusals) noteProblem(problem error) {
+	r.sender.mu.Lock()
+	defer r.sender.mu.Unlock()
+	r.sender.problem = problem
+}
+
+func addressOf(broker kgo.BrokerMetadata) string {
+	return net.JoinHostPort(broker.Host, strconv.Itoa(int(broker.Port)))
 }
 
 // conclude records why a broker has failed. refusal is nil for other causes. r.mu must be held.
@@ -176,34 +187,36 @@ func (r *refusals) conclude(address string, state *brokerState, refusal *clients
 	state.refusal = nil
 	if refusal != nil {
 		state.refusal = fmt.Errorf("cannot connect to %s: %w", address, refusal)
-		r.client.ledger.noteProblem(state.refusal)
+		r.noteProblem(state.refusal)
 	}
 	for _, state := range r.brokers {
 		if state.refusal != nil {
-			r.inBackground(r.closeIfRefused)
+			r.inBackground(r.abortIfRefused)
 			return
 		}
 	}
 }
 
-// inBackground calls f on a goroutine for which Close waits, unless the client is closed.
+// inBackground calls f on a goroutine for which Close waits, unless the sender is closed.
 func (r *refusals) inBackground(f func(context.Context)) {
-	p := r.producer
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if r.client.closed == nil {
-		p.background.Go(func() { f(r.client.kafka.Context()) })
+	s := r.sender
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.closed {
+		s.background.Go(func() { f(s.kafka.Context()) })
 	}
 }
 
-// closeIfRefused closes the client if every broker has failed and one of them has refused it. The
+// abortIfRefused aborts the sender if every broker has failed and one of them has refused it. The
 // bootstrap brokers count until the cluster's are known.
-func (r *refusals) closeIfRefused(context.Context) {
-	discovered := len(r.client.kafka.DiscoveredBrokers())
+func (r *refusals) abortIfRefused(context.Context) {
+	s := r.sender
+	discovered := len(s.kafka.DiscoveredBrokers())
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	var refusal error
-	untried := cmp.Or(discovered, len(r.client.kafka.SeedBrokers()))
+	untried := cmp.Or(discovered, len(s.kafka.SeedBrokers()))
 	for id, state := range r.brokers {
 		if isBootstrap := id < 0; isBootstrap != (discovered == 0) {
 			continue
@@ -213,10 +226,13 @@ func (r *refusals) closeIfRefused(context.Context) {
 		}
 		untried, refusal = untried-1, cmp.Or(refusal, state.refusal)
 	}
-	// Older connections may still work, and closing them would put their records in doubt.
-	if untried <= 0 && refusal != nil && !r.client.ledger.awaitsResponse() {
-		r.producer.mu.Lock()
-		defer r.producer.mu.Unlock()
-		r.producer.closeClient(r.client, refusal)
+
+	// An older connection may still work. The next records are judged by new attempts.
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if untried <= 0 && refusal != nil && !s.awaitsResponse() {
+		clear(r.brokers)
+		s.abort(refusal)
+		s.problem = nil
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/oncemq/oncemq/oncemqtest"
 )
 
-// franz-go never adopts the new ID of a recreated topic, so the producer replaces its client.
+// A record for a deleted topic must not land in the next topic of that name.
 func TestProducerOutlivesRecreatedTopic(t *testing.T) {
 	t.Parallel()
 	cluster := oncemqtest.Start(t)

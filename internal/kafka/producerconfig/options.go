@@ -37,13 +37,14 @@ type Options struct {
 	// Config, if not nil, is used instead of the properties.
 	Config *Config
 	// Topics, if not nil, has the max.message.bytes of the only topics that the producer sends to.
-	// The producer then neither looks them up nor asks the broker to create them.
+	// The producer then does not ask the broker to create them, and waits for their metadata for at most
+	// delivery.timeout.ms.
 	Topics map[string]int
 	// Client is applied after the producer's own franz-go options.
 	Client []kgo.Opt
 	// Pin, if not nil, fails all buffered records with ErrPinned once a request would violate it.
 	Pin *Pin
-	// StopAtFailure fails every record that is sent after one has failed in the client.
+	// StopAtFailure fails every record that is sent after one has failed in the buffer.
 	StopAtFailure bool
 	// FindDuplicates looks up the high watermarks, by which the producer recognizes duplicates, for
 	// topics that find the idempotency key in the record itself. No record may set IdempotencyKey.

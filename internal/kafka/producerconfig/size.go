@@ -43,19 +43,33 @@ func (l SizeLimit) Tighten(other SizeLimit) SizeLimit {
 // RecordLimit returns the producer's limit for a record of topic. As in Kafka, a record must fit
 // into a request and into the buffer.
 func (c *Config) RecordLimit(topic string) SizeLimit {
-	// franz-go reserves this much for the request around one batch.
-	const fixed, topicIDBytes = 41, 16
-	request := SizeLimit{"max.request.size", min(c.RequestBytes, RequestBytesMax), fixed + len(c.ClientID) + max(len(topic), topicIDBytes)}
+	request := SizeLimit{"max.request.size", min(c.RequestBytes, RequestBytesMax), c.RequestOverhead(topic)}
 	return request.Tighten(SizeLimit{"buffer.memory", c.BufferBytes, 0})
 }
 
-// BatchBytes returns the size of a batch that holds only r, including its length prefix.
-func BatchBytes(r *kgo.Record) int {
-	const header, fixed = LengthPrefixBytes + 61, 1 + 1 + 1 // attributes, timestamp delta, offset delta
-	field := func(length int) int { return kbin.VarlongLen(int64(length)) + length }
-	bytes := fixed + field(len(r.Key)) + field(len(r.Value)) + kbin.VarintLen(int32(len(r.Headers)))
-	for _, h := range r.Headers {
-		bytes += field(len(h.Key)) + field(len(h.Value))
-	}
-	return header + field(bytes)
+// RequestOverhead returns the size of a request around one batch for topic.
+func (c *Config) RequestOverhead(topic string) int {
+	const fixed, topicIDBytes = 41, 16
+	return fixed + len(c.ClientID) + max(len(topic), topicIDBytes)
 }
+
+// BatchBytes returns the size of a batch that holds only r, including its length prefix.
+func BatchBytes(r *kgo.Record) int { return BatchBytesFor(FieldBytes(r)) }
+
+// BatchBytesFor is BatchBytes for a record with those FieldBytes.
+func BatchBytesFor(fieldBytes int) int {
+	const header, fixed = LengthPrefixBytes + 61, 1 + 1 + 1 // attributes, timestamp delta, offset delta
+	return header + withLength(fixed+fieldBytes)
+}
+
+// FieldBytes returns the encoded size of the key, the value and the headers of r.
+func FieldBytes(r *kgo.Record) int {
+	bytes := withLength(len(r.Key)) + withLength(len(r.Value)) + kbin.VarintLen(int32(len(r.Headers)))
+	for _, h := range r.Headers {
+		bytes += withLength(len(h.Key)) + withLength(len(h.Value))
+	}
+	return bytes
+}
+
+// withLength returns the size of a field together with its length.
+func withLength(bytes int) int { return kbin.VarlongLen(int64(bytes)) + bytes }

@@ -50,14 +50,12 @@ func (k *KnownConflicts) Take(position int) Outcomes {
 	return nil
 }
 
-// AppendIsolationRequest appends the tagged fields of a Produce request that sets KeySource.Outcomes
-// and KeySource.Isolates, and accepts any KeySource. They replace the zero that ends a request
-// without tagged fields.
-func AppendIsolationRequest(dst []byte, known KnownConflicts) []byte {
-	dst = append(dst, 3)
-	dst = appendTag(dst, keySourceTag, nil)
-	dst = appendTag(dst, outcomesTag, nil)
-	return appendTag(dst, isolationTag, known)
+// RequestIsolation makes a Produce request set KeySource.Outcomes and KeySource.Isolates, and accept any
+// KeySource.
+func RequestIsolation(request *kmsg.ProduceRequest, known KnownConflicts) {
+	request.UnknownTags.Set(keySourceTag, nil)
+	request.UnknownTags.Set(outcomesTag, nil)
+	request.UnknownTags.Set(isolationTag, known)
 }
 
 // RejectsConflicts reports whether the conflicts in the Outcomes of a response partition are

@@ -50,8 +50,9 @@ func TestIsolationRequestCarriesTheKnownConflictsOfEachBatch(t *testing.T) {
 	first, second := NewOutcomes([]int32{0}, []int32{0}), NewOutcomes([]int32{2, 900}, []int32{900})
 	known := KnownConflicts(nil).Append(1, first).Append(2, first).Append(300, second)
 
-	body := (&kmsg.ProduceRequest{Version: 9}).AppendTo(nil)
-	request, err := ParseProduce(9, AppendIsolationRequest(body[:len(body)-1], known))
+	message := &kmsg.ProduceRequest{Version: 9}
+	RequestIsolation(message, known)
+	request, err := ParseProduce(9, message.AppendTo(nil))
 	if err != nil || request.KeySource == nil || *request.KeySource != (KeySource{Outcomes: true, Isolates: true}) {
 		t.Fatalf("KeySource = %+v, error = %v", request.KeySource, err)
 	}
