@@ -14,8 +14,8 @@ import (
 	"io"
 	"regexp"
 	"slices"
-	"unicode/utf8"
 
+	"github.com/segmentio/asm/utf8"
 	"golang.org/x/text/encoding"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
@@ -44,7 +44,8 @@ func Decode(data []byte) ([]byte, error) {
 // leadingBOMs matches at the start of a line. Each empty file among joined ones adds a BOM.
 var leadingBOMs = regexp.MustCompile("(?m)^" + BOM + "+")
 
-// IsBinary reports whether data is anything other than text in UTF-8.
+// IsBinary reports whether data is anything other than text in UTF-8. Unlike the standard library,
+// the validation is about as fast for other scripts as for ASCII.
 func IsBinary(data []byte) bool { return !utf8.Valid(data) || bytes.IndexByte(data, 0) >= 0 }
 
 // HasUTF16BOM reports whether NewDecoder converts the input that begins with data.

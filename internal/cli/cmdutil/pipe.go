@@ -106,8 +106,9 @@ func (p pipeWriter) Write(text []byte) (written int, err error) {
 	return written, err
 }
 
-// blockBytes is the size of one read from the input.
-const blockBytes = 64 << 10
+// blockBytes is the size of one read from the input. Each block wakes a goroutine, which for smaller
+// ones takes more CPU time than the read.
+const blockBytes = 256 << 10
 
 // ReadBlocks calls visit for every block until EOF, a read or visit error, or the end of ctx, whose
 // cause it then returns. A block is valid only during the call. Data that was read before ctx ended

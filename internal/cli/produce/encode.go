@@ -131,7 +131,10 @@ func (p *encodedPart) isEncoded() bool { return p.subject.Name != "" || p.encode
 
 // apply replaces the key and the value of r with their encodings.
 func (e *encoding) apply(r *kgo.Record) error {
-	return cmp.Or(e.key.apply(&r.Key), e.value.apply(&r.Value))
+	if err := e.key.apply(&r.Key); err != nil {
+		return err
+	}
+	return e.value.apply(&r.Value)
 }
 
 func (p *encodedPart) apply(data *[]byte) (err error) {

@@ -2,7 +2,6 @@ package produce
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -248,7 +247,10 @@ func (p *produceRun) check(record *kgo.Record, lineBytes int) error {
 	if p.compacted && record.Key == nil {
 		return fmt.Errorf("topic %s is compacted, so every record needs a key: see -K, -k and --json", p.o.topic)
 	}
-	if err := cmp.Or(p.checkTimestamp(record.Timestamp), p.keys.check(p.key)); err != nil {
+	if err := p.checkTimestamp(record.Timestamp); err != nil {
+		return err
+	}
+	if err := p.keys.check(p.key); err != nil {
 		return err
 	}
 

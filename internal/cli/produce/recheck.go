@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/oncemq/oncemq/producer"
@@ -30,6 +31,7 @@ type rechecker struct {
 	// not send by itself, because it could wait for room that only later callbacks free.
 	queue chan *lineCopy
 	ended chan struct{}
+	sends sync.Pool // of *firstSend
 }
 
 // lineCopy is a line in flight whose record can be sent again.
@@ -50,33 +52,51 @@ func startRechecker(run *produceRun) *rechecker {
 	return r
 }
 
-// callback returns the callback for the first send of a record. It passes the line's final result to
-// produceRun.done.
-func (r *rechecker) callback(line sentLine, record producer.Record) func(producer.Receipt, error) {
-	kept := r.keep(line, record)
-
-	return func(result producer.Receipt, err error) {
-		if kept != nil && err == nil && isUncompared(result) {
-			kept.first = result
-			r.queue <- kept
-			return
-		}
-
-		if kept != nil {
-			r.bytes.Add(-kept.bytes)
-		}
-		r.run.done(line, result, err)
-	}
+// firstSend is a line in flight. It is reused, because allocating a callback for each line would take a
+// tenth of the command's CPU time.
+type firstSend struct {
+	rechecker *rechecker
+	line      sentLine
+	kept      *lineCopy                     // nil if the line cannot be sent again
+	callback  func(producer.Receipt, error) // calls done
 }
 
-// keep copies a record, which aliases the input. It returns nil if the record has no idempotency key,
-// or if there is no room.
+// callback returns the callback for the first send of a record. It passes the line's final result to
+// produceRun.done.
+func (r *rechecker) callback(line sentLine, record *producer.Record) func(producer.Receipt, error) {
+	s, ok := r.sends.Get().(*firstSend)
+	if !ok {
+		s = &firstSend{rechecker: r}
+		s.callback = s.done
+	}
+
+	s.line = line
+	if record.IdempotencyKey != "" {
+		s.kept = r.keep(line, *record)
+	}
+	return s.callback
+}
+
+func (s *firstSend) done(result producer.Receipt, err error) {
+	r, line, kept := s.rechecker, s.line, s.kept
+	s.kept = nil
+	r.sends.Put(s)
+
+	if kept != nil && err == nil && isUncompared(result) {
+		kept.first = result
+		r.queue <- kept
+		return
+	}
+
+	if kept != nil {
+		r.bytes.Add(-kept.bytes)
+	}
+	r.run.done(line, result, err)
+}
+
+// keep copies a record, which aliases the input. It returns nil if there is no room.
 func (r *rechecker) keep(line sentLine, record producer.Record) *lineCopy {
 	const headerOverhead = 64
-
-	if record.IdempotencyKey == "" {
-		return nil
-	}
 
 	size := int64(copyOverhead + len(record.Key) + len(record.Value) + len(record.IdempotencyKey))
 	for _, h := range record.Headers {

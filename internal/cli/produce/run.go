@@ -77,7 +77,7 @@ func (p *produceRun) prepare(ctx context.Context, random func() float64) (option
 	}
 	return producer.Option(producerconfig.NewOption(func(o *producerconfig.Options) {
 		o.Config, o.Topics, o.Random = &config, map[string]int{p.o.topic: topicBytes}, random
-		o.Client = []kgo.Opt{kgo.WithHooks(c.Reach), kgo.MetadataMinAge(min(config.MetadataAge, cmdutil.MetadataMinAge))}
+		o.Client = []kgo.Opt{kgo.WithHooks(c.Reach)}
 		o.StopAtFailure, o.OnResponse = true, p.rejections.note
 		o.FindDuplicates = p.topicDedups && !p.o.wantsKeys() && config.Acks != producerconfig.AcksNone
 		o.OnResize = func(partitions int) {
@@ -148,7 +148,7 @@ func (p *produceRun) send(r *kgo.Record) error {
 	p.sentKeyed = p.sentKeyed || p.key != ""
 	p.sentUnkeyed = p.sentUnkeyed || p.key == ""
 	p.tally.send(sent.bytes)
-	p.producer.SendAsyncWithReceipt(p.abort, record, p.rechecker.callback(sent, record))
+	p.producer.SendAsyncWithReceipt(p.abort, record, p.rechecker.callback(sent, &record))
 	if p.withdrawn {
 		return errDelivery
 	}

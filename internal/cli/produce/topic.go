@@ -132,7 +132,7 @@ type keySettings struct {
 }
 
 // check rejects an idempotency key that the topic would reject together with its whole batch.
-func (k keySettings) check(key string) error {
+func (k *keySettings) check(key string) error {
 	if k.scope == settings.TopicScope && len(key) > keyrules.TopicKeyBytesMax {
 		return fmt.Errorf("idempotency key has %d bytes, and dedup.scope=topic allows %d", len(key), keyrules.TopicKeyBytesMax)
 	}
@@ -141,7 +141,7 @@ func (k keySettings) check(key string) error {
 
 // checkPresent rejects a record that lacks a required idempotency key. The topic would reject the
 // other lines of its batch too.
-func (k keySettings) checkPresent(r *kgo.Record) error {
+func (k *keySettings) checkPresent(r *kgo.Record) error {
 	const reason = "no idempotency key, which the topic requires (dedup.missing=reject)"
 
 	switch {
@@ -156,7 +156,7 @@ func (k keySettings) checkPresent(r *kgo.Record) error {
 
 // choosingPartition returns the idempotency key in the headers, unless the partition does not matter,
 // as in topic scope.
-func (k keySettings) choosingPartition(headers []kgo.RecordHeader) []byte {
+func (k *keySettings) choosingPartition(headers []kgo.RecordHeader) []byte {
 	if k.err != nil || k.scope == settings.TopicScope {
 		return nil
 	}
@@ -164,7 +164,7 @@ func (k keySettings) choosingPartition(headers []kgo.RecordHeader) []byte {
 }
 
 // inHeaders returns the idempotency key that the topic reads from headers.
-func (k keySettings) inHeaders(headers []kgo.RecordHeader) []byte {
+func (k *keySettings) inHeaders(headers []kgo.RecordHeader) []byte {
 	return recordclient.KeyInHeaders(recordclient.Headers(headers), wire.KeySource{By: recordclient.ByHeader, Header: k.header, IgnoreCase: k.ignoreCase})
 }
 
