@@ -2,6 +2,7 @@ package producer
 
 import (
 	"bytes"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -51,16 +52,15 @@ type recordBatch struct {
 // batchSize is the size of a batch, which is a guess at that of its partition's next one.
 type batchSize struct{ bytes, records int }
 
-// newBatch returns an open batch, to which the caller must add a record with that timestamp.
-func newBatch(p *partition, number uint64, now time.Time, timestamp int64) *recordBatch {
+// newBatch returns an open batch, to which the caller must add a record.
+func newBatch(p *partition, number uint64, now time.Time) *recordBatch {
 	return &recordBatch{
-		batchResult:    batchResult{partition: p, number: number, sends: sendPool.get(p.lastSize.records)},
-		created:        now,
-		data:           dataPool.get(max(p.lastSize.bytes, batch.HeaderSize))[:batch.HeaderSize],
-		firstTimestamp: timestamp,
-		maxTimestamp:   timestamp,
-		id:             noProducerID,
-		sequence:       unknown,
+		batchResult:  batchResult{partition: p, number: number, sends: sendPool.get(p.lastSize.records)},
+		created:      now,
+		data:         dataPool.get(max(p.lastSize.bytes, batch.HeaderSize))[:batch.HeaderSize],
+		maxTimestamp: math.MinInt64,
+		id:           noProducerID,
+		sequence:     unknown,
 	}
 }
 
@@ -72,8 +72,16 @@ func (b *recordBatch) seal() {
 	}
 }
 
-// add appends a record, unless the batch has no room for it. timestamp is in Unix milliseconds.
-func (b *recordBatch) add(r *encodableRecord, timestamp int64, s send) bool {
+// add appends a record, unless the batch has no room for it. now is the timestamp if r has none.
+func (b *recordBatch) add(r *encodableRecord, now time.Time, s send) bool {
+	timestamp := now.UnixMilli()
+	if !r.Timestamp.IsZero() {
+		timestamp = r.Timestamp.UnixMilli()
+	}
+	if len(b.sends) == 0 {
+		b.firstTimestamp = timestamp
+	}
+
 	const attributesBytes = 1
 	offsetDelta := int32(len(b.sends))
 	timestampDelta := timestamp - b.firstTimestamp
@@ -169,4 +177,3 @@ func (b *recordBatch) originals() []Record {
 	}
 	return records
 }
-

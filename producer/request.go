@@ -123,7 +123,10 @@ func (s *sender) exchange(r *request, batches []*recordBatch) (kmsg.Response, er
 	}
 
 	late := lateProduce{ProduceRequest: message, fill: func() { s.fill(r, message) }}
-	late.byName = slices.ContainsFunc(batches, func(b *recordBatch) bool { return b.partition.topic.id == [16]byte{} })
+	for _, b := range batches {
+		late.bytes += len(b.encoded)
+		late.byName = late.byName || b.partition.topic.id == [16]byte{}
+	}
 	return leader.Request(s.kafka.Context(), late)
 }
 
@@ -132,6 +135,7 @@ func (s *sender) exchange(r *request, batches []*recordBatch) (kmsg.Response, er
 type lateProduce struct {
 	*kmsg.ProduceRequest
 	fill   func()
+	bytes  int  // of the batches
 	byName bool // some topic has no ID
 }
 
@@ -147,6 +151,11 @@ func (r lateProduce) MaxVersion() int16 {
 // AppendTo implements kmsg.Request. franz-go calls it again if a closed connection has taken no bytes.
 func (r lateProduce) AppendTo(dst []byte) []byte {
 	r.fill()
+
+	// franz-go reuses its buffers, but would grow one again for each batch and each larger request.
+	if r.bytes > cap(dst)-len(dst) {
+		dst = slices.Grow(dst, 2*r.bytes)
+	}
 	return r.ProduceRequest.AppendTo(dst)
 }
 

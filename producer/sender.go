@@ -58,23 +58,19 @@ type sender struct {
 // add appends a record to a partition. If that has started a new batch, it returns the batch, and the
 // caller must then call schedule.
 func (s *sender) add(p *partition, r *encodableRecord, rest send) *recordBatch {
-	timestamp := r.Timestamp
-	if timestamp.IsZero() {
-		timestamp = time.Now()
-	}
-
 	if n := len(p.batches); n == 0 {
 		s.active = append(s.active, p)
 	} else if b := p.batches[n-1]; b.state == batchOpen {
-		if b.add(r, timestamp.UnixMilli(), rest) {
+		// Unlike time.Now, this reads only one clock.
+		if b.add(r, b.created.Add(time.Since(b.created)), rest) {
 			return nil
 		}
 		b.seal()
 	}
 
 	s.created++
-	b := newBatch(p, s.created, time.Now(), timestamp.UnixMilli())
-	b.add(r, timestamp.UnixMilli(), rest)
+	b := newBatch(p, s.created, time.Now())
+	b.add(r, b.created, rest)
 	p.batches = append(p.batches, b)
 
 	// Records above batch.size share batches too, or each would need a request of its own.
