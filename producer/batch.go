@@ -72,9 +72,10 @@ func (b *recordBatch) seal() {
 	}
 }
 
-// add appends a record, unless the batch has no room for it. now is the timestamp if r has none.
-func (b *recordBatch) add(r *encodableRecord, now time.Time, s send) bool {
-	timestamp := now.UnixMilli()
+// add appends a record, unless the batch has no room for it. If r has no timestamp, it gets now,
+// which is in Unix nanoseconds.
+func (b *recordBatch) add(r *encodableRecord, now int64, s send) bool {
+	timestamp := now / int64(time.Millisecond)
 	if !r.Timestamp.IsZero() {
 		timestamp = r.Timestamp.UnixMilli()
 	}

@@ -62,7 +62,7 @@ func (s *sender) add(p *partition, r *encodableRecord, rest send) *recordBatch {
 		s.active = append(s.active, p)
 	} else if b := p.batches[n-1]; b.state == batchOpen {
 		// Unlike time.Now, this reads only one clock.
-		if b.add(r, b.created.Add(time.Since(b.created)), rest) {
+		if b.add(r, b.created.UnixNano()+int64(time.Since(b.created)), rest) {
 			return nil
 		}
 		b.seal()
@@ -70,7 +70,7 @@ func (s *sender) add(p *partition, r *encodableRecord, rest send) *recordBatch {
 
 	s.created++
 	b := newBatch(p, s.created, time.Now())
-	b.add(r, b.created, rest)
+	b.add(r, b.created.UnixNano(), rest)
 	p.batches = append(p.batches, b)
 
 	// Records above batch.size share batches too, or each would need a request of its own.

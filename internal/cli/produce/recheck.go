@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/oncemq/oncemq/producer"
@@ -16,6 +15,8 @@ const (
 	copiesBytesMax = 64 << 20
 	// copyOverhead is what a copy counts as, besides its contents.
 	copyOverhead = 512
+	// reusedSendsMax exceeds the number of records in the producer's buffer.
+	reusedSendsMax = 1 << 16
 )
 
 // rechecker sends a line once more if the topic has dropped it without saying whether it is a
@@ -31,7 +32,8 @@ type rechecker struct {
 	// not send by itself, because it could wait for room that only later callbacks free.
 	queue chan *lineCopy
 	ended chan struct{}
-	sends sync.Pool // of *firstSend
+	// sends has the latest firstSend for each line number modulo its length. Only the reader uses it.
+	sends [reusedSendsMax]*firstSend
 }
 
 // lineCopy is a line in flight whose record can be sent again.
@@ -52,10 +54,11 @@ func startRechecker(run *produceRun) *rechecker {
 	return r
 }
 
-// firstSend is a line in flight. It is reused, because allocating a callback for each line would take a
-// tenth of the command's CPU time.
+// firstSend is a line in flight. It is reused, because allocating a callback for each line would keep
+// the garbage collector busy.
 type firstSend struct {
 	rechecker *rechecker
+	inFlight  atomic.Bool
 	line      sentLine
 	kept      *lineCopy                     // nil if the line cannot be sent again
 	callback  func(producer.Receipt, error) // calls done
@@ -64,12 +67,14 @@ type firstSend struct {
 // callback returns the callback for the first send of a record. It passes the line's final result to
 // produceRun.done.
 func (r *rechecker) callback(line sentLine, record *producer.Record) func(producer.Receipt, error) {
-	s, ok := r.sends.Get().(*firstSend)
-	if !ok {
+	s := r.sends[line.number%reusedSendsMax]
+	if s == nil || s.inFlight.Load() {
 		s = &firstSend{rechecker: r}
 		s.callback = s.done
+		r.sends[line.number%reusedSendsMax] = s
 	}
 
+	s.inFlight.Store(true)
 	s.line = line
 	if record.IdempotencyKey != "" {
 		s.kept = r.keep(line, *record)
@@ -80,7 +85,7 @@ func (r *rechecker) callback(line sentLine, record *producer.Record) func(produc
 func (s *firstSend) done(result producer.Receipt, err error) {
 	r, line, kept := s.rechecker, s.line, s.kept
 	s.kept = nil
-	r.sends.Put(s)
+	s.inFlight.Store(false)
 
 	if kept != nil && err == nil && isUncompared(result) {
 		kept.first = result

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 	"github.com/oncemq/oncemq/oncemqtest"
 	"github.com/oncemq/oncemq/producer"
 )
@@ -82,5 +83,23 @@ func TestCopiesAreLimited(t *testing.T) {
 	}
 	if kept := r.keep(sentLine{}, record); kept != nil || r.bytes.Load() != copiesBytesMax {
 		t.Errorf("at the limit: keep() = %+v with %d bytes in use, want nil and %d", kept, r.bytes.Load(), copiesBytesMax)
+	}
+}
+
+// One partition can hold a line back while any number of later ones are acknowledged.
+func TestCallbackOfALineInFlightIsNotReused(t *testing.T) {
+	run := &produceRun{o: options{properties: producerconfig.Default()}}
+	r := &rechecker{run: run}
+	callback := func(line int64) func(producer.Receipt, error) {
+		return r.callback(sentLine{number: line, bytes: int(line)}, new(producer.Record))
+	}
+
+	held := callback(1)
+	callback(1+reusedSendsMax)(producer.Receipt{}, nil)
+	callback(1+2*reusedSendsMax)(producer.Receipt{}, nil)
+	held(producer.Receipt{}, nil)
+
+	if want := (counts{records: 3, bytes: 3 + 3*reusedSendsMax}); run.tally.acked != want {
+		t.Errorf("acknowledged %+v, want %+v", run.tally.acked, want)
 	}
 }

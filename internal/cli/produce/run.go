@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"runtime"
 	"sync/atomic"
 	"time"
 
@@ -90,7 +91,13 @@ func (p *produceRun) prepare(ctx context.Context, random func() float64) (option
 // errDelivery stops reading after a failure. The summary reports the cause.
 var errDelivery = errors.New("a record was not delivered")
 
+// heapBallastBytes is the size of an allocation that is never touched, and so takes no memory. Without
+// it, the garbage collector runs each time that the producer's buffer has doubled, and finds no garbage.
+const heapBallastBytes = 32 << 20
+
 func (p *produceRun) run(in io.Reader, showProgress bool) error {
+	defer runtime.KeepAlive(make([]byte, heapBallastBytes))
+
 	endProgress := func() {}
 	if showProgress {
 		endProgress = p.reporter.Watch(p.progress)
