@@ -33,7 +33,7 @@ const (
 	kcat, byField, byRun           = "kcat", "--idempotency-field", "--idempotency-run"
 	plainPost, keyedPost           = "HTTP", "HTTP with a key"
 	plainKafka, keyedKafka, noWork = "Kafka port", "Kafka port with a key", "empty HTTP request"
-	bareClient, perCPUSecond       = "franz-go alone", "per CPU second"
+	perCPUSecond                   = "per CPU second"
 
 	clientPartitions = 6
 	warmMiB          = 768 // see warmMemory
@@ -215,12 +215,7 @@ func (r *commandRun) producers(ctx context.Context) []contender {
 
 func (b *clientsBench) produce(in lineInput) func(*session, context.Context, values) error {
 	return b.compare(in.line, func(ctx context.Context, r *commandRun) ([]contender, error) {
-		args := []string{"-t"}
-		if r.keys {
-			args = []string{"-K", ":", "-t"}
-		}
-		bare, err := r.buildReference(ctx, "bareproducer")
-		return append(r.producers(ctx), r.producer(ctx, bareClient, nil, bare, args...)), err
+		return r.producers(ctx), nil
 	})
 }
 
