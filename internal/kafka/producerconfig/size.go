@@ -12,15 +12,15 @@ import (
 const DefaultTopicBytes = 1048588
 
 // RequestBytesMax is franz-go's limit for a request, and so the largest max.request.size that has an
-// effect. It keeps the sum of a batch and a record within franz-go's 32-bit sizes.
+// effect.
 const RequestBytesMax = 1 << 30
 
 // LengthPrefixBytes precede a batch in a request. The client's limit counts them, the topic's does
 // not.
 const LengthPrefixBytes = 4
 
-// TimestampMax is the largest timestamp in milliseconds, either side of 1970, that franz-go sends
-// unchanged. It converts through nanoseconds.
+// TimestampMax is the largest timestamp in milliseconds, either side of 1970, that a franz-go consumer
+// reads unchanged. It converts through nanoseconds.
 const TimestampMax = math.MaxInt64 / int64(time.Millisecond)
 
 // SizeLimit limits the BatchBytes of a record plus Overhead.
