@@ -37,15 +37,15 @@ func (n *node) offer(b *recordBatch, isDue bool) {
 	n.isDue = n.isDue || isDue
 }
 
-// nextRequest returns a request with the oldest offered batches, or nil if none is due or the node has
-// no room for it. It forgets the offers.
+// nextRequest returns a request with the oldest offered batches, or nil if none is due. It forgets
+// the offers.
 func (n *node) nextRequest(config *producerconfig.Config) *request {
 	offered, isDue := n.offered, n.isDue
 	n.offered = n.offered[:0]
 	n.isDue = false
 	defer clear(offered)
 
-	if !isDue || !n.hasRoom(config) {
+	if !isDue {
 		return nil
 	}
 

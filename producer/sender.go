@@ -81,13 +81,26 @@ func (s *sender) add(p *partition, r *encodableRecord, rest send) *recordBatch {
 	return b
 }
 
-// schedule follows the creation of a batch. It avoids a look at all partitions if nothing is due.
+// schedule follows the creation of a batch. It avoids dispatch, which looks at all partitions, unless a
+// request can start now.
 func (s *sender) schedule(b *recordBatch) {
-	if s.config.Linger == 0 || s.waiters > 0 || len(b.partition.batches) > 1 {
+	p := b.partition
+	followsFull := len(p.batches) > 1 && p.batches[len(p.batches)-2].state == batchQueued
+
+	switch {
+	case s.isBusy(p.leader):
+		s.wake(b.created.Add(s.config.DeliveryTimeout))
+	case s.config.Linger == 0, s.waiters > 0, followsFull:
 		s.dispatch()
-	} else {
+	default:
 		s.wake(b.created.Add(s.config.Linger))
 	}
+}
+
+// isBusy reports whether a broker has no room for another request. dispatch runs when that changes.
+func (s *sender) isBusy(broker int32) bool {
+	n := s.nodes[broker]
+	return n != nil && !n.hasRoom(s.config)
 }
 
 // dispatch delivers the results that are final, and starts the requests that are due.
@@ -168,7 +181,7 @@ func (s *sender) anyProblem() error {
 // offer passes the next batch of a partition to its leader's node, or arranges for what it lacks.
 func (s *sender) offer(p *partition, now time.Time) {
 	b := p.next(s.config.InFlight)
-	if b == nil {
+	if b == nil || s.isBusy(p.leader) {
 		return
 	}
 
