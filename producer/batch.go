@@ -49,26 +49,22 @@ type recordBatch struct {
 	encoded []byte
 }
 
-// batchSize is the size of a batch, which is a guess at that of its partition's next one.
-type batchSize struct{ bytes, records int }
-
 // newBatch returns an open batch, to which the caller must add a record.
 func newBatch(p *partition, number uint64, now time.Time) *recordBatch {
+	// A batch that is still buffered is a good guess at the size of the next. The size of an older one
+	// could make the batches of many partitions take far more than buffer.memory.
+	bytes, records := batch.HeaderSize, 1
+	if n := len(p.batches); n > 0 {
+		bytes, records = len(p.batches[n-1].data), len(p.batches[n-1].sends)
+	}
+
 	return &recordBatch{
-		batchResult:  batchResult{partition: p, number: number, sends: sendPool.get(p.lastSize.records)},
+		batchResult:  batchResult{partition: p, number: number, sends: sendPool.get(records)},
 		created:      now,
-		data:         dataPool.get(max(p.lastSize.bytes, batch.HeaderSize))[:batch.HeaderSize],
+		data:         dataPool.get(bytes)[:batch.HeaderSize],
 		maxTimestamp: math.MinInt64,
 		id:           noProducerID,
 		sequence:     unknown,
-	}
-}
-
-// seal makes an open batch take no more records.
-func (b *recordBatch) seal() {
-	if b.state == batchOpen {
-		b.state = batchQueued
-		b.partition.lastSize = batchSize{bytes: len(b.data), records: len(b.sends)}
 	}
 }
 

@@ -19,7 +19,8 @@
 // waits for that batch's response before it reports its records.
 //
 // A record is in doubt if an attempt of its batch was not rejected: it got no response, an error
-// that can follow the append, or a success after an earlier batch had failed.
+// that can follow the append, or a success after an earlier batch had failed. With acks=0, a record
+// can also be in doubt if it fails while its connection is being opened.
 //
 // A producer remains usable after any failure. After OUT_OF_ORDER_SEQUENCE_NUMBER or
 // UNKNOWN_PRODUCER_ID it fails the partition's buffered records and takes a new producer ID, because
@@ -57,9 +58,10 @@
 //
 // # Order
 //
-// With idempotence, records of one partition are stored in the order in which they were sent. When
-// a record in the buffer fails, the records behind it in that partition fail with it, unless it
-// is a conflict or exceeds the topic's max.message.bytes. A record that failed in doubt may be stored after later ones.
+// With idempotence, records of one partition are stored in the order in which they were sent. A
+// conflict, or a record above the topic's max.message.bytes, fails alone. When any other record in
+// the buffer fails, the records behind it in that partition fail with it. A record that failed in
+// doubt may be stored after later ones.
 //
 // # Properties
 //
@@ -130,7 +132,7 @@
 //
 //   - buffer.memory counts keys, values and headers. The buffer also holds at most 50,000 records.
 //   - A batch that begins with a record above batch.size (at least 512 bytes) takes further records,
-//     up to max.request.size.
+//     up to max.request.size and the topic's max.message.bytes.
 //   - A rejected batch is not split. The producer reads max.message.bytes at its first record for
 //     a topic and keeps batches within it. Create a new producer after lowering that setting.
 //   - Records without a key change partition every 64 KiB.

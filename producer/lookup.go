@@ -22,7 +22,7 @@ type lookup struct {
 	err   error // valid once done is closed
 }
 
-// errDeliveryTimeout is like errMaxBlock.
+// errDeliveryTimeout tells the end of awaitTopic's own limit from the end of the caller's context.
 var errDeliveryTimeout = fmt.Errorf("%w after delivery.timeout.ms", ErrTimeout)
 
 // awaitTopic waits until a lookup has found a topic. p.mu must be held.
@@ -116,7 +116,7 @@ func (p *Producer) loadTopic(ctx context.Context, name string) (*topic, error) {
 	if !isGiven {
 		bytesMax = topicBytesMax(ctx, p.sender.kafka, name, max(producerconfig.DefaultTopicBytes, p.config.BatchBytes))
 	}
-	return newTopic(name, metadata, bytesMax), nil
+	return newTopic(name, metadata, bytesMax), context.Cause(ctx) // which may have cut that request short
 }
 
 // topicMetadata asks for a topic's metadata, and with create for its creation if it does not exist.

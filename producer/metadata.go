@@ -14,9 +14,14 @@ import (
 // This file has the two requests that the sender needs besides Produce: for the leaders of its topics,
 // and for a producer ID.
 
-// metadataMinAge is the minimum time between metadata refreshes. It limits how long the producer stalls
-// after a failover.
-const metadataMinAge = 100 * time.Millisecond
+const (
+	// metadataMinAge is the minimum time between metadata refreshes. It limits how long the producer
+	// stalls after a failover.
+	metadataMinAge = 100 * time.Millisecond
+	// metadataRetryAge is the time between refreshes for which no record waits, while they fail or some
+	// partition has no leader. Such a partition gets no records without a key.
+	metadataRetryAge = time.Second
+)
 
 // job is a request that runs in the background, once at a time.
 type job struct {
@@ -42,9 +47,12 @@ func (s *sender) begin(j *job, now time.Time) bool {
 }
 
 // refreshSoon asks for new metadata. The caller must then call dispatch.
-func (s *sender) refreshSoon() {
-	if soon := s.refresh.began.Add(metadataMinAge); soon.Before(s.refresh.due) {
-		s.refresh.due = soon
+func (s *sender) refreshSoon() { s.refreshAtAge(metadataMinAge) }
+
+// refreshAtAge is refreshSoon for the time at which the latest refresh has that age.
+func (s *sender) refreshAtAge(age time.Duration) {
+	if at := s.refresh.began.Add(age); at.Before(s.refresh.due) {
+		s.refresh.due = at
 	}
 }
 
@@ -53,6 +61,10 @@ func (s *sender) addTopic(t *topic) {
 	if len(s.topics) == 0 {
 		s.refresh.due = time.Now().Add(s.config.MetadataAge)
 	}
+	if t.lacksLeader() {
+		s.refreshSoon()
+	}
+
 	s.topics[t.name] = t
 	s.dispatch()
 }
@@ -76,6 +88,9 @@ func (s *sender) startRefresh(now time.Time) {
 
 		if err != nil {
 			s.noteFailedCall(ctx, "ask for metadata", err)
+			if ctx.Err() == nil { // or else the brokers have refused the producer
+				s.refreshAtAge(metadataRetryAge)
+			}
 			return
 		}
 		for i, t := range response.Topics {
@@ -109,11 +124,14 @@ func (s *sender) updateTopic(t *topic, metadata *kmsg.MetadataResponseTopic) {
 
 	// The next topic of this name starts its sequences at 0. It needs another epoch, because it is the
 	// same topic after all if this metadata was outdated.
-	if errors.Is(err, kerr.UnknownTopicID) {
+	switch {
+	case errors.Is(err, kerr.UnknownTopicID):
 		delete(s.topics, t.name)
 		s.id = s.id.next()
-	} else if t.absences > 0 {
+	case t.absences > 0:
 		s.refreshSoon()
+	case err == nil && t.lacksLeader():
+		s.refreshAtAge(metadataRetryAge)
 	}
 }
 

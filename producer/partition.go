@@ -38,7 +38,8 @@ const (
 )
 
 // partition keeps the batches of one partition in order, and decides which to send and which have
-// failed. It has no clock, goroutine or I/O. The producer's mutex guards it.
+// failed. It has no clock, goroutine or I/O, so the sender sets its backoff. The producer's mutex
+// guards it.
 //
 // Invariants:
 //
@@ -56,12 +57,11 @@ type partition struct {
 	leaderEpoch int32 // unknown after an error, so that any metadata replaces the leader
 	flow        flow
 	retryAt     time.Time
-	problem     error // of the latest attempt, unless that has succeeded
+	problem     error // why the first batch is being retried, or nil
 
 	id       producerID     // noProducerID until the first attempt, and after a failure
 	sequence batch.Sequence // of the next new batch
 	batches  []*recordBatch // oldest first
-	lastSize batchSize
 }
 
 func newPartition(t *topic, index int32) *partition {
@@ -70,7 +70,9 @@ func newPartition(t *topic, index int32) *partition {
 
 // setLeader takes a broker's word for who leads. Another leader need not wait for the backoff.
 func (p *partition) setLeader(leader, epoch int32) {
-	if epoch < p.leaderEpoch {
+	// Epochs can go back, as after a restore. A failed attempt then resets leaderEpoch, but a partition
+	// without a leader makes none.
+	if epoch < p.leaderEpoch && p.leader != unknown {
 		return
 	}
 
@@ -117,7 +119,6 @@ func (p *partition) isOversized(b *recordBatch) bool {
 // take notes that the result of next is in a request. current is the producer's newest ID, which is
 // noProducerID without idempotence.
 func (p *partition) take(b *recordBatch, current producerID) {
-	b.seal()
 	b.state = batchTaken
 
 	if p.id == noProducerID {
@@ -135,9 +136,10 @@ func (p *partition) take(b *recordBatch, current producerID) {
 type verdict int
 
 const (
-	verdictNone  verdict = iota // the partition goes on
-	verdictRetry                // the batch is sent again, after a backoff
-	verdictFail                 // the caller must fail the partition with the response's error
+	verdictNone      verdict = iota // the partition goes on
+	verdictRetry                    // the batch is sent again, after a backoff
+	verdictFailAll                  // the caller must fail all batches with the response's error
+	verdictFailFirst                // the caller must fail only this batch
 )
 
 // endAttempt takes the response of broker node for a batch that is taken or written. The attempts of
@@ -174,11 +176,16 @@ func (p *partition) endAttempt(b *recordBatch, node int32, r response) verdict {
 	}
 
 	b.failures++
-	p.problem = r.err
-	if !r.retriable {
-		return verdictFail
+	switch {
+	case r.rejectsConflicts: // a routine step, which explains no later failure
+		return verdictRetry
+	case r.retriable:
+		p.problem = r.err
+		return verdictRetry
+	case p.isOversized(b) && (errors.Is(r.err, kerr.MessageTooLarge) || errors.Is(r.err, kerr.RecordListTooLarge)):
+		return verdictFailFirst
 	}
-	return verdictRetry
+	return verdictFailAll
 }
 
 // fail fails the first count batches, except those that have failed before. No later batch may have
@@ -201,12 +208,8 @@ func (p *partition) fail(count int, cause error) (spent producerID) {
 	p.id = noProducerID
 	p.flow = probing
 	p.retryAt = time.Time{}
+	p.problem = nil
 	return spent
-}
-
-// failsAlone reports whether the batches behind the first one can go on after that has failed.
-func (p *partition) failsAlone(cause error) bool {
-	return p.isOversized(p.batches[0]) && (errors.Is(cause, kerr.MessageTooLarge) || errors.Is(cause, kerr.RecordListTooLarge))
 }
 
 // abandon stops waiting for the responses of the failed batches, which puts them in doubt.

@@ -95,7 +95,7 @@ func (r *partitionRun) step() {
 	switch n := r.random.IntN(100); {
 	case n < 20:
 		s.add(p, new(encodableRecord), send{})
-		p.batches[len(p.batches)-1].seal()
+		p.batches[len(p.batches)-1].state = batchQueued
 	case n < 65:
 		r.sendNext()
 	case n < 95:

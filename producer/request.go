@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -15,6 +16,10 @@ import (
 type node struct {
 	id       int32
 	requests []*request // in flight, oldest first
+
+	// The backoffs of its partitions would each cause a connection attempt, so a node has its own.
+	failures int // requests in a row without a response
+	retryAt  time.Time
 
 	// offered has the batches that the current dispatch could send, and isDue means that one of them
 	// should not wait.
@@ -78,6 +83,10 @@ func (n *node) hasRoom(config *producerconfig.Config) bool {
 
 // awaitsResponse reports whether a Produce request has reached a connection and has not ended.
 func (s *sender) awaitsResponse() bool {
+	if s.config.Acks == producerconfig.AcksNone {
+		return false
+	}
+
 	for _, n := range s.nodes {
 		if len(n.requests) > 0 && n.requests[0].encoded {
 			return true
@@ -211,7 +220,16 @@ func (s *sender) end(r *request, result kmsg.Response, err error) {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r.node.requests = slices.Delete(r.node.requests, 0, 1)
+
+	// The requests in flight fail together with their connection, which counts as one failure.
+	n := r.node
+	n.requests = slices.Delete(n.requests, 0, 1)
+	if now := time.Now(); err == nil {
+		n.failures = 0
+	} else if !now.Before(n.retryAt) {
+		n.failures++
+		n.retryAt = now.Add(s.backoff(n.failures))
+	}
 
 	for _, b := range r.batches {
 		if b.state == batchAbandoned {
@@ -229,9 +247,12 @@ func (s *sender) end(r *request, result kmsg.Response, err error) {
 		case err == nil && s.config.Acks == producerconfig.AcksNone:
 			answer = response{base: unknown}
 		default:
-			answer = noResponse(r.node.id, explainSecurity(s.config.Security, p.topic.name, cmp.Or(err, errOmitted)), r.encoded)
+			// With acks=0, a request is encoded before it has a connection.
+			cause := explainSecurity(s.config.Security, p.topic.name, cmp.Or(err, errOmitted))
+			refused := s.config.Acks == producerconfig.AcksNone && isRefusal(cause)
+			answer = noResponse(n.id, cause, r.encoded && !refused)
 		}
-		s.endAttempt(b, r.node.id, answer)
+		s.endAttempt(b, n.id, answer)
 	}
 	s.dispatch()
 }

@@ -1,6 +1,7 @@
 package producer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,7 +66,7 @@ func (s *sender) add(p *partition, r *encodableRecord, rest send) *recordBatch {
 		if b.add(r, b.created.UnixNano()+int64(time.Since(b.created)), rest) {
 			return nil
 		}
-		b.seal()
+		b.state = batchQueued
 	}
 
 	s.created++
@@ -162,10 +163,13 @@ func (s *sender) timeoutError(p *partition, whose string) error {
 
 // problemOf returns the best explanation for why a partition stores nothing, or nil.
 func (s *sender) problemOf(p *partition) error {
-	if p.problem == nil || isRefusal(s.problem) {
+	switch {
+	case isRefusal(s.problem):
 		return s.problem
+	case p.leader == unknown:
+		return cmp.Or[error](p.problem, s.problem, kerr.LeaderNotAvailable)
 	}
-	return p.problem
+	return cmp.Or(p.problem, s.problem)
 }
 
 // anyProblem is problemOf for any partition that has batches.
@@ -195,9 +199,17 @@ func (s *sender) offer(p *partition, now time.Time) {
 	if needsID || p.leader == unknown {
 		return
 	}
-	if now.Before(p.retryAt) {
-		s.wake(p.retryAt)
-		return
+
+	n := s.nodes[p.leader]
+	if n == nil {
+		n = &node{id: p.leader}
+		s.nodes[p.leader] = n
+	}
+	for _, retryAt := range [...]time.Time{p.retryAt, n.retryAt} {
+		if now.Before(retryAt) {
+			s.wake(retryAt)
+			return
+		}
 	}
 
 	lingerEnd := b.created.Add(s.config.Linger)
@@ -205,11 +217,7 @@ func (s *sender) offer(p *partition, now time.Time) {
 	if !isDue {
 		s.wake(lingerEnd)
 	}
-
-	if s.nodes[p.leader] == nil {
-		s.nodes[p.leader] = &node{id: p.leader}
-	}
-	s.nodes[p.leader].offer(b, isDue)
+	n.offer(b, isDue)
 }
 
 // wake makes sure that dispatch is called at that time or earlier.
@@ -248,8 +256,10 @@ func (s *sender) endAttempt(b *recordBatch, node int32, r response) {
 
 	switch p.endAttempt(b, node, r) {
 	case verdictNone:
-	case verdictFail:
+	case verdictFailAll:
 		s.fail(p, explainSecurity(s.config.Security, p.topic.name, r.err))
+	case verdictFailFirst:
+		s.failFirst(p, 1, r.err)
 	case verdictRetry:
 		p.retryAt = time.Now().Add(s.backoff(b.failures))
 		if r.leader.LeaderID >= 0 && r.leader.LeaderEpoch > p.leaderEpoch {
@@ -268,14 +278,17 @@ var idErrors = []*kerr.Error{
 	kerr.OutOfOrderSequenceNumber, kerr.UnknownProducerID, kerr.UnknownServerError,
 }
 
-// fail fails the batches of a partition. The caller must then call dispatch.
+// fail fails all batches of a partition. The caller must then call dispatch.
 func (s *sender) fail(p *partition, cause error) {
-	count := len(p.batches)
-	if count == 0 {
-		return
+	if len(p.batches) > 0 {
+		s.failFirst(p, len(p.batches), cause)
 	}
-	if p.failsAlone(cause) && !s.options.StopAtFailure {
-		count = 1
+}
+
+// failFirst is fail for the first count batches, behind which none may have been sent.
+func (s *sender) failFirst(p *partition, count int, cause error) {
+	if s.options.StopAtFailure {
+		count = len(p.batches)
 	}
 
 	s.hasFailed = true

@@ -161,14 +161,12 @@ func TestRecordsWithoutKeyAvoidPartitionsThatAreBehind(t *testing.T) {
 // A command blocks without a limit, so its wait for a topic needs other ends.
 func TestGivenTopicIsNotAwaitedForever(t *testing.T) {
 	t.Parallel()
-	given := Option(producerconfig.NewOption(func(o *producerconfig.Options) { o.Topics = map[string]int{"t": 1000} }))
-
-	_, p := startKeyed(t, keyedTopic{metadata: kerr.UnknownTopicOrPartition.Code}, noTimeouts, given)
+	_, p := startKeyed(t, keyedTopic{metadata: kerr.UnknownTopicOrPartition.Code}, noTimeouts, smallTopic)
 	wantOutcome(t, sendOne(t, p), ErrNotStored, kerr.UnknownTopicOrPartition)
 
 	b := startScripted(t)
 	b.frozen.Store(true)
-	p = open(t, b.addr(), noTimeouts, given)
+	p = open(t, b.addr(), noTimeouts, smallTopic)
 	p.config.DeliveryTimeout = 50 * time.Millisecond
 	wantOutcome(t, sendOne(t, p), ErrNotStored, ErrTimeout)
 }

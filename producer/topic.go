@@ -1,6 +1,8 @@
 package producer
 
 import (
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -47,8 +49,12 @@ func (t *topic) update(metadata *kmsg.MetadataResponseTopic) error {
 		t.absences = 0
 	}
 
+	// During an upgrade of Apache Kafka, only some brokers may have topic IDs.
+	var noID [16]byte
+	hasOtherID := metadata.TopicID != t.id && metadata.TopicID != noID && t.id != noID
+
 	switch {
-	case t.absences >= absencesMax, err == nil && metadata.TopicID != t.id:
+	case t.absences >= absencesMax, err == nil && hasOtherID:
 		return kerr.UnknownTopicID
 	case err == nil:
 		t.setLeaders(metadata)
@@ -69,6 +75,10 @@ func (t *topic) setLeaders(metadata *kmsg.MetadataResponseTopic) {
 			t.partitions[p.Partition].setLeader(max(p.Leader, unknown), p.LeaderEpoch)
 		}
 	}
+}
+
+func (t *topic) lacksLeader() bool {
+	return slices.ContainsFunc(t.partitions, func(p *partition) bool { return p.leader == unknown })
 }
 
 // partitionOf returns the partition that the Java client chooses for a key that is not nil.

@@ -66,8 +66,8 @@ type Property struct {
 	set func(c *Config, value string) error
 }
 
-// Properties are the supported properties, sorted by name. The limits are franz-go's where those
-// are narrower than Kafka's.
+// Properties are the supported properties, sorted by name. Some limits are narrower than Kafka's,
+// mostly because they are franz-go's.
 var Properties = []Property{
 	{"acks", "all", setAcks},
 	{"batch.size", "16384", integer(func(c *Config) *int { return &c.BatchBytes }, 0, math.MaxInt32)},
@@ -91,7 +91,7 @@ var Properties = []Property{
 	{"socket.connection.setup.timeout.ms", "10000", milliseconds(func(c *Config) *time.Duration { return &c.ConnectionSetup }, 1, math.MaxInt32)},
 }
 
-// franz-go's upper limits for the properties in TuningLimits.
+// The upper limits for the properties in TuningLimits.
 const (
 	idleMillisMax     = 900_000
 	lingerMillisMax   = 60_000
@@ -99,7 +99,7 @@ const (
 )
 
 // TuningLimits has the upper limits of the properties that do not affect what is stored, and that
-// have a wider range in Kafka than in franz-go.
+// have a wider range in Kafka.
 var TuningLimits = map[string]int64{
 	"connections.max.idle.ms": idleMillisMax,
 	"linger.ms":               lingerMillisMax,
