@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -182,4 +183,23 @@ func TestValidRecordsAreStoredBeyondTheLimitForAUserWithoutRead(t *testing.T) {
 	if !wrong.ConflictUnknown || !errors.Is(wrongErr, ErrInDoubt) || right != wrong || fmt.Sprint(rightErr) != fmt.Sprint(wrongErr) {
 		t.Errorf("beyond the limit, a conflict gets %+v, %v and a duplicate %+v, %v; want the same unknown result", wrong, wrongErr, right, rightErr)
 	}
+}
+
+// The broker waits for the batch to come again, so a backoff would only delay the valid records.
+func TestConflictNeedsNoBackoff(t *testing.T) {
+	t.Parallel()
+	p := open(t, rejectingTopic(t, "a").BootstrapServers(), noTimeouts)
+	if _, err := p.Send(t.Context(), Record{Topic: "t", IdempotencyKey: "b"}); err != nil {
+		t.Fatal(err)
+	}
+
+	p.mu.Lock()
+	p.sender.backoff = func(int) time.Duration {
+		t.Error("the producer backs off")
+		return 0
+	}
+	p.mu.Unlock()
+
+	_, err := p.Send(t.Context(), Record{Topic: "t", IdempotencyKey: "a", Value: []byte("other")})
+	wantOutcome(t, err, ErrNotStored, ErrConflict)
 }

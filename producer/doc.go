@@ -24,8 +24,8 @@
 //
 // A producer remains usable after any failure. After OUT_OF_ORDER_SEQUENCE_NUMBER or
 // UNKNOWN_PRODUCER_ID it fails the partition's buffered records and takes a new producer ID, because
-// resending them under a new epoch could store them twice. When a topic is deleted, its buffered
-// records fail with UNKNOWN_TOPIC_ID, as do new ones until the producer has noticed.
+// resending them under a new epoch could store them twice. When a topic is deleted, the records
+// buffered for it, or else the next record, fail with UNKNOWN_TOPIC_ID.
 //
 // Keep delivery.timeout.ms well below the broker's producer.id.expiration.ms. The broker cannot
 // recognize the retry of a producer that has expired.
@@ -136,6 +136,5 @@
 //   - A rejected batch is not split. The producer reads max.message.bytes at its first record for
 //     a topic and keeps batches within it. Create a new producer after lowering that setting.
 //   - Records without a key change partition every 64 KiB.
-//   - The producer keeps the metadata of every topic that it has sent to until it is closed, or the
-//     topic is deleted.
+//   - The producer keeps the metadata of every topic that it has sent to until it is closed.
 package producer

@@ -145,12 +145,10 @@ func TestViewOfRecreatedTopicIsNotUsed(t *testing.T) {
 	p.sender.updateTopic(p.sender.topics["t"], &kmsg.MetadataResponseTopic{TopicID: [16]byte{again.id}})
 	p.mu.Unlock()
 
-	// A slow machine may already have refreshed the view.
+	_, _, err := exchange(t, b, p, Record{IdempotencyKey: "b"}, 0)
+	wantOutcome(t, err, ErrNotStored, kerr.UnknownTopicID)
+
 	a, stored, err := exchange(t, b, p, Record{IdempotencyKey: "b"}, 0)
-	if err != nil {
-		wantOutcome(t, err, ErrNotStored, kerr.UnknownTopicID)
-		a, stored, err = exchange(t, b, p, Record{IdempotencyKey: "b"}, 0)
-	}
 	if err != nil || stored.Duplicate || a.ProducerEpoch == 0 {
 		t.Errorf("got %+v, %v in epoch %d, want a new record in a new epoch", stored, err, a.ProducerEpoch)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -111,10 +112,11 @@ func (s *sender) noteFailedCall(ctx context.Context, what string, err error) {
 // updateTopic applies metadata to a topic, which may be nil or no longer in use. The caller must then
 // call dispatch.
 func (s *sender) updateTopic(t *topic, metadata *kmsg.MetadataResponseTopic) {
-	if t == nil || s.topics[t.name] != t {
+	if t == nil || s.topics[t.name] != t || t.isDeleted {
 		return
 	}
 
+	hasBatches := slices.ContainsFunc(t.partitions, func(p *partition) bool { return len(p.batches) > 0 })
 	err := t.update(metadata)
 	if err != nil {
 		for _, p := range t.partitions {
@@ -126,8 +128,11 @@ func (s *sender) updateTopic(t *topic, metadata *kmsg.MetadataResponseTopic) {
 	// same topic after all if this metadata was outdated.
 	switch {
 	case errors.Is(err, kerr.UnknownTopicID):
-		delete(s.topics, t.name)
 		s.id = s.id.next()
+		t.isDeleted = true
+		if hasBatches {
+			delete(s.topics, t.name)
+		}
 	case t.absences > 0:
 		s.refreshSoon()
 	case err == nil && t.lacksLeader():

@@ -163,6 +163,7 @@ func (p *partition) endAttempt(b *recordBatch, node int32, r response) verdict {
 	}
 
 	p.flow = probing
+	knewConflicts := b.conflicts != nil
 	if r.rejectsConflicts {
 		b.conflicts = r.outcomes
 	}
@@ -177,7 +178,9 @@ func (p *partition) endAttempt(b *recordBatch, node int32, r response) verdict {
 
 	b.failures++
 	switch {
-	case r.rejectsConflicts: // a routine step, which explains no later failure
+	case r.rejectsConflicts && !knewConflicts: // the broker expects the batch again at once
+		return verdictNone
+	case r.rejectsConflicts: // which explains no later failure
 		return verdictRetry
 	case r.retriable:
 		p.problem = r.err

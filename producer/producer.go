@@ -203,8 +203,11 @@ func (p *Producer) start(ctx context.Context, r *Record, to recipient) error {
 		return err
 	}
 
+	if t.isDeleted {
+		delete(p.sender.topics, r.Topic)
+	}
 	// The view may be that of a deleted topic, and the new one may ignore keys.
-	if s.hasKey && s.view.topicID != t.id {
+	if t.isDeleted || s.hasKey && s.view.topicID != t.id {
 		delete(p.keyViews, r.Topic)
 		return kerr.UnknownTopicID
 	}

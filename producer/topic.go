@@ -24,6 +24,8 @@ type topic struct {
 	bytesMax   int      // max.message.bytes
 	partitions []*partition
 	absences   int // metadata responses in a row without the topic
+	// isDeleted makes the next record fail, so that a program learns of a deletion while it was idle.
+	isDeleted bool
 
 	sticky      *partition // takes the records without a key
 	stickyBytes int        // of those that it has taken

@@ -118,6 +118,13 @@ const rangesPerLine = 50
 // not reported all of them. The tally must be locked.
 func (p *produceRun) afterFailures() error {
 	t := &p.tally
+
+	// Other errors can only mention this one, as the last of their attempts.
+	if failure, ok := errors.AsType[*producer.SendError](t.firstErr); ok && failure.Err == kerr.UnknownTopicID { //nolint:errorlint // see above
+		return fmt.Errorf("topic %s was deleted during the run, together with the lines that it had stored: "+
+			"check it with `oncemq topic describe`, and send the whole input to the new topic", p.o.topic)
+	}
+
 	if p.mayRerun() && (t.unknown > 0 || t.waitingLocked() > 0 || t.acked.records > 0) {
 		return p.rerunAdvice()
 	}

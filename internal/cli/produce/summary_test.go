@@ -26,13 +26,14 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestSummarySaysWhichLinesAreStored(t *testing.T) {
-	// One letter per line: acknowledged, rejected, timed out, or still in flight.
+	// One letter per line: acknowledged, rejected, timed out, failed for a deleted topic, or still in flight.
 	for outcomes, want := range map[string]string{
 		"aaa":    "this run stored lines 1 to 3, and no later line: to continue without duplicates, add --from-line 4",
 		"arr":    "this run stored line 1, and no later line: to continue without duplicates, add --from-line 2",
 		"rr":     "this run stored nothing",
 		"ararra": "lines not acknowledged: 2, 4-5\nall other lines up to line 6 were acknowledged, and no later line was sent",
 		"att":    "can create duplicates\nlines not acknowledged: 2-3\n",
+		"aad":    "send the whole input to the new topic",
 		"arf":    "can create duplicates",
 	} {
 		p := &produceRun{reporter: cmdutil.Env{Err: io.Discard}.Reporter(), rejections: new(rejectionReporter), now: time.Now, abort: context.Background()}
@@ -45,12 +46,14 @@ func TestSummarySaysWhichLinesAreStored(t *testing.T) {
 				p.tally.ack(p.line, 1, producer.Receipt{}, false)
 			case 'r':
 				p.tally.fail(p.line, kerr.InvalidRecord, false)
+			case 'd':
+				p.tally.fail(p.line, &producer.SendError{Err: kerr.UnknownTopicID}, false)
 			case 't':
 				p.tally.fail(p.line, producer.ErrTimeout, true)
 			}
 		}
 		err := p.summary(cmdutil.ErrInterrupted)
-		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(outcomes, "f") && strings.Contains(err.Error(), "--from-line") {
+		if err == nil || !strings.Contains(err.Error(), want) || strings.ContainsAny(outcomes, "df") && strings.Contains(err.Error(), "--from-line") {
 			t.Errorf("%s: error = %v, want %q", outcomes, err, want)
 		}
 	}
