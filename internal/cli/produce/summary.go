@@ -119,8 +119,8 @@ const rangesPerLine = 50
 func (p *produceRun) afterFailures() error {
 	t := &p.tally
 
-	// Other errors can only mention this one, as the last of their attempts.
-	if failure, ok := errors.AsType[*producer.SendError](t.firstErr); ok && failure.Err == kerr.UnknownTopicID { //nolint:errorlint // see above
+	// A timeout can wrap this error too, which does not prove a deletion.
+	if failure, ok := errors.AsType[*producer.SendError](t.firstErr); ok && failure.Err == kerr.UnknownTopicID {
 		return fmt.Errorf("topic %s was deleted during the run, together with the lines that it had stored: "+
 			"check it with `oncemq topic describe`, and send the whole input to the new topic", p.o.topic)
 	}
