@@ -14,8 +14,8 @@ import (
 	"io"
 	"regexp"
 	"slices"
+	"unicode/utf8"
 
-	"github.com/segmentio/asm/utf8"
 	"golang.org/x/text/encoding"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
@@ -35,7 +35,7 @@ func Decode(data []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if i := slices.IndexFunc(bytes.Split(text, []byte("\n")), IsBinary); i >= 0 {
+	if i := slices.IndexFunc(bytes.Split(text, []byte("\n")), isBinary); i >= 0 {
 		return nil, fmt.Errorf("line %d: invalid UTF-8 or a NUL byte: %w", i+1, ErrEncoding)
 	}
 	return leadingBOMs.ReplaceAll(text, nil), nil
@@ -44,9 +44,8 @@ func Decode(data []byte) ([]byte, error) {
 // leadingBOMs matches at the start of a line. Each empty file among joined ones adds a BOM.
 var leadingBOMs = regexp.MustCompile("(?m)^" + BOM + "+")
 
-// IsBinary reports whether data is anything other than text in UTF-8. Unlike the standard library,
-// the validation is about as fast for other scripts as for ASCII.
-func IsBinary(data []byte) bool { return !utf8.Valid(data) || bytes.IndexByte(data, 0) >= 0 }
+// isBinary reports whether data is anything other than text in UTF-8.
+func isBinary(data []byte) bool { return !utf8.Valid(data) || bytes.IndexByte(data, 0) >= 0 }
 
 // HasUTF16BOM reports whether NewDecoder converts the input that begins with data.
 func HasUTF16BOM(data []byte) bool {

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/segmentio/asm/utf8"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/text/transform"
 
@@ -203,11 +204,12 @@ func (p *produceRun) parse(line []byte) (*kgo.Record, error) {
 }
 
 // warnOfBytes reports what a line of text is unlikely to contain on purpose. Like kcat, the command
-// sends it anyway.
+// sends it anyway. The standard library's check for UTF-8 would be a fifth of the command's CPU time
+// for other scripts than ASCII.
 func (p *produceRun) warnOfBytes(line []byte) {
 	switch {
 	case p.warned, p.o.input.LinesAreJSON(): // the parser of JSON decides
-	case textfile.IsBinary(line):
+	case !utf8.Valid(line), bytes.IndexByte(line, 0) >= 0:
 		p.reportOnce("binary", `warning: line %d is not UTF-8 text, and is sent as bytes: save text as UTF-8, or use -D '\n' for binary lines`, p.line+1)
 	case bytes.Contains(line, []byte(textfile.BOM)):
 		p.reportOnce("BOM", "warning: line %d has a byte order mark, as in joined files, which is sent as part of the record", p.line+1)
