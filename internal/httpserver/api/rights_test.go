@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -193,8 +194,19 @@ func (r *rightsTest) state(t *testing.T) string {
 	}
 	ends, endsErr := r.admin.ListEndOffsets(ctx, hiddenTopic)
 	commits, commitsErr := r.admin.FetchOffsets(ctx, r.group)
-	configs, configsErr := r.admin.DescribeTopicConfigs(ctx, hiddenTopic)
-	must(t, cmp.Or(endsErr, ends.Error(), commitsErr, configsErr))
+	must(t, cmp.Or(endsErr, ends.Error(), commitsErr))
+
+	// A response with an error for the topic has no configs, which would look like a change.
+	var configs kadm.ResourceConfigs
+	eventually(t, func() bool {
+		configs, err = r.admin.DescribeTopicConfigs(ctx, hiddenTopic)
+		must(t, err)
+		if failure := configs[0].Err; failure != nil && !kerr.IsRetriable(failure) {
+			t.Fatalf("describe the configs: %v", failure)
+		}
+		return configs[0].Err == nil
+	})
+
 	state := fmt.Sprint(topics, ends[hiddenTopic][0].Offset, len(commits), commits[hiddenTopic][0].At)
 	for _, c := range configs[0].Configs {
 		state += " " + c.MaybeValue()
