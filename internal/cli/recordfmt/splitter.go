@@ -51,7 +51,8 @@ func (s *Splitter) split(block []byte) error {
 		}
 		line := rest[:searched+at]
 		rest, searched, s.CROnly = rest[len(line)+len(s.Delimiter):], 0, false
-		if s.hadCR = s.CRLF && len(line) > 0 && line[len(line)-1] == '\r'; s.hadCR {
+		s.hadCR = s.CRLF && len(line) > 0 && line[len(line)-1] == '\r'
+		if s.hadCR {
 			line = line[:len(line)-1]
 		}
 		if err := s.emit(line); err != nil {
