@@ -89,7 +89,8 @@ func TestProduceTreatsBatchSizeAsHint(t *testing.T) {
 	}
 }
 
-// Only the broker can reject a record that is too large after compression. No later line is sent.
+// Only the broker can reject a record that is too large after compression. No later line is sent,
+// although it may have entered the buffer and so count as not acknowledged.
 func TestProduceStopsAtRejectedRecord(t *testing.T) {
 	t.Parallel()
 	b := sharedBroker(t)
@@ -100,7 +101,7 @@ func TestProduceStopsAtRejectedRecord(t *testing.T) {
 		fmt.Fprintf(&incompressible, "%x", i*i*i*7919)
 	}
 	e := runCLI(t, b, strings.NewReader("a\n"+incompressible.String()+"\nb\n"), "produce", topic, "-z", "gzip")
-	for _, want := range []string{"1 of 2 records not acknowledged; first failure at line 2: MESSAGE_TOO_LARGE", "add --from-line 2"} {
+	for _, want := range []string{": 1 record acknowledged", "records not acknowledged; first failure at line 2: MESSAGE_TOO_LARGE", "add --from-line 2"} {
 		if e.code != exitFailure || !strings.Contains(e.stderr, want) {
 			t.Errorf("code %d, want %q in\n%s", e.code, want, e.stderr)
 		}
