@@ -15,7 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// batchState says where a batch is on its way to the leader.
+// batchState says whether a batch is buffered, in flight or finished.
 type batchState int
 
 const (

@@ -24,7 +24,7 @@ const (
 	metadataRetryAge = time.Second
 )
 
-// job is a request that runs in the background, once at a time.
+// job is a request that runs in the background, one run at a time.
 type job struct {
 	running  bool
 	began    time.Time // of the latest run

@@ -136,7 +136,7 @@ func (p *partition) take(b *recordBatch, current producerID) {
 type verdict int
 
 const (
-	verdictNone      verdict = iota // the partition goes on
+	verdictNone      verdict = iota // the caller has nothing to do
 	verdictRetry                    // the batch is sent again, after a backoff
 	verdictFailAll                  // the caller must fail all batches with the response's error
 	verdictFailFirst                // the caller must fail only this batch
@@ -180,7 +180,7 @@ func (p *partition) endAttempt(b *recordBatch, node int32, r response) verdict {
 	switch {
 	case r.rejectsConflicts && !knewConflicts: // the broker expects the batch again at once
 		return verdictNone
-	case r.rejectsConflicts: // which explains no later failure
+	case r.rejectsConflicts: // p.problem stays unset, because conflicts explain no later failure
 		return verdictRetry
 	case r.retriable:
 		p.problem = r.err

@@ -33,7 +33,7 @@ type request struct {
 	batches []*recordBatch // sorted by topic
 	// encoded means that the connection has taken the request, so no later one can overtake it.
 	encoded  bool
-	previous <-chan struct{} // the ended of the node's previous request, or nil
+	previous <-chan struct{} // closed when the node's previous request has ended; nil if there is none
 	ended    chan struct{}
 }
 
@@ -125,7 +125,7 @@ func (s *sender) exchange(r *request, batches []*recordBatch) (kmsg.Response, er
 	message.TimeoutMillis = int32(s.config.RequestTimeout.Milliseconds())
 	leader := s.kafka.Broker(int(r.node.id))
 
-	// franz-go waits for a response unless the request has its own type.
+	// franz-go knows that no response will come only if it gets a plain kmsg.ProduceRequest.
 	if s.config.Acks == producerconfig.AcksNone {
 		s.fill(r, message)
 		return leader.Request(s.kafka.Context(), message)
