@@ -25,6 +25,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/testcert"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -96,6 +97,10 @@ type Config struct {
 	Links bool     // put proxies between the nodes; Linux only
 	Set   []string // broker settings, NAME=VALUE
 	Heap  string   // per node, in java's syntax; "" means 512m
+
+	// CA, if not nil, turns on TLS 1.3 for clients and between brokers, and issues the nodes'
+	// certificates. The listener for controllers stays plaintext.
+	CA *testcert.CA
 
 	// Release is that of the jars. Links need the current one.
 	Release Release
@@ -240,9 +245,8 @@ func (c *Cluster) NodeID(i int) int32 { return int32(i + 1) }
 func (c *Cluster) properties(i int) []byte {
 	n := c.nodes[i]
 	replication := min(3, c.cfg.Nodes)
-	lines := slices.Concat(c.roleProperties(i), []string{
+	lines := slices.Concat(c.roleProperties(i), c.securityProperties(i), []string{
 		"inter.broker.listener.name=REPLICATION",
-		"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,REPLICATION:PLAINTEXT,CONTROLLER:PLAINTEXT",
 		"log.dirs=" + filepath.Join(n.dir, "data"),
 		fmt.Sprintf("offsets.topic.replication.factor=%d", replication),
 		fmt.Sprintf("default.replication.factor=%d", replication),
@@ -287,6 +291,9 @@ func (c *Cluster) format(ctx context.Context, i int) error {
 	n := c.nodes[i]
 	if err := os.MkdirAll(n.dir, 0o755); err != nil {
 		return fmt.Errorf("create directory of node %d: %w", i+1, err)
+	}
+	if err := c.writeStores(n); err != nil {
+		return fmt.Errorf("write certificates of node %d: %w", i+1, err)
 	}
 	if err := os.WriteFile(n.propertiesFile(), c.properties(i), 0o644); err != nil {
 		return fmt.Errorf("write properties of node %d: %w", i+1, err)
@@ -364,7 +371,7 @@ func (c *Cluster) AwaitReady(ctx context.Context) (time.Duration, error) {
 // seesAllBrokers reports whether a node's metadata lists as many brokers as there are nodes. It
 // asks on the listener for other brokers, because the one for clients may require a login.
 func (c *Cluster) seesAllBrokers(i int) bool {
-	conn, err := rawclient.Dial(c.nodes[i].replication, rawclient.Options{Timeout: pollTimeout})
+	conn, err := c.dial(c.nodes[i].replication)
 	if err != nil {
 		return false
 	}

@@ -5,8 +5,10 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"time"
 
@@ -22,16 +24,26 @@ import (
 type endpoint struct {
 	addrs []string
 	pids  []int
+	tls   *tls.Config // of the clients; nil for plaintext
 }
 
 // node returns the endpoint of one node.
 func (e endpoint) node(i int) endpoint {
-	return endpoint{addrs: e.addrs[i : i+1], pids: e.pids[i : i+1]}
+	return endpoint{addrs: e.addrs[i : i+1], pids: e.pids[i : i+1], tls: e.tls}
 }
 
 // dial connects to the first node.
 func (e endpoint) dial() (*rawclient.Client, error) {
-	return rawclient.Dial(e.addrs[0], rawclient.Options{Timeout: waitTimeout})
+	options := rawclient.Options{Timeout: waitTimeout}
+	if e.tls == nil {
+		return rawclient.Dial(e.addrs[0], options)
+	}
+
+	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: waitTimeout}, "tcp", e.addrs[0], e.tls)
+	if err != nil {
+		return nil, fmt.Errorf("connect to %s with TLS: %w", e.addrs[0], err)
+	}
+	return rawclient.New(conn, options), nil
 }
 
 // ask calls f with a connection to the first node.
@@ -46,12 +58,12 @@ func (e endpoint) ask(f func(*rawclient.Client) error) error {
 
 // newClient returns a client that does not compress. The caller must close it.
 func (e endpoint) newClient(options ...kgo.Opt) (*kgo.Client, error) {
-	return kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(e.addrs...), kgo.ProducerBatchCompression(kgo.NoCompression())}, options...)...)
+	return kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(e.addrs...), kgo.DialTLSConfig(e.tls), kgo.ProducerBatchCompression(kgo.NoCompression())}, options...)...)
 }
 
 // newAdmin returns a client that soon sees a new topic.
 func (e endpoint) newAdmin() (*kadm.Client, error) {
-	return kadm.NewOptClient(kgo.SeedBrokers(e.addrs...), kgo.MetadataMinAge(pollInterval))
+	return kadm.NewOptClient(kgo.SeedBrokers(e.addrs...), kgo.DialTLSConfig(e.tls), kgo.MetadataMinAge(pollInterval))
 }
 
 // partitionInfo is a partition's metadata.
@@ -99,7 +111,14 @@ func (e endpoint) awaitPartitions(ctx context.Context, what, topic string, check
 // createTopic creates a topic with a replica on every node, and waits until all partitions have a
 // leader.
 func (e endpoint) createTopic(ctx context.Context, name string, partitions int, configs map[string]string) (rawclient.Topic, error) {
-	topic, err := harness.To(e.addrs[0], waitTimeout).CreateTopic(ctx, name, partitions, len(e.addrs), configs)
+	dial := harness.Dialer(func(ctx context.Context) (*rawclient.Client, func(), error) {
+		conn, err := e.dial()
+		if err != nil {
+			return nil, nil, err
+		}
+		return conn, harness.CloseWith(ctx, conn), nil
+	})
+	topic, err := dial.CreateTopic(ctx, name, partitions, len(e.addrs), configs)
 	if err != nil {
 		return topic, err
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
+	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
 
 // flushEachAppend is the topic config with which Kafka fsyncs before it acknowledges.
@@ -21,24 +22,25 @@ type pair struct {
 	oncemq   *nodes // nil until a row needs it
 	kafka    *apachekafka.Cluster
 	kafkaDir string
-	topics   int // the number of topics so far, which makes their names unique
+	kafkaCA  *testcert.CA // nil for plaintext
+	topics   int          // the number of topics so far, which makes their names unique
 	// These are set once the rows of the loads, or those of share groups, have warmed it up.
 	loadsAreWarm, groupsAreWarm bool
 }
 
 // startPair returns the session's pair with count nodes of each broker.
 func (s *session) startPair(ctx context.Context, count int) (*pair, error) {
-	p, err := s.startPairKafka(ctx, count)
+	p, err := s.startPairKafka(ctx, count, false)
 	if err == nil && p.oncemq == nil {
 		p.oncemq, err = s.startNodes(ctx, clusterOf(count))
 	}
 	return p, err
 }
 
-// startPairKafka returns the session's pair, which may lack OnceMQ. Unless that has count nodes, it
-// starts another.
-func (s *session) startPairKafka(ctx context.Context, count int) (_ *pair, err error) {
-	if s.pair != nil && s.pair.kafka.Nodes() == count {
+// startPairKafka returns the session's pair, which may lack OnceMQ. Unless that has count nodes and
+// the wanted use of TLS, it starts another.
+func (s *session) startPairKafka(ctx context.Context, count int, isTLS bool) (_ *pair, err error) {
+	if s.pair != nil && s.pair.kafka.Nodes() == count && (s.pair.kafkaCA != nil) == isTLS {
 		return s.pair, nil
 	}
 	if err := s.stopPair(); err != nil {
@@ -46,22 +48,28 @@ func (s *session) startPairKafka(ctx context.Context, count int) (_ *pair, err e
 	}
 	p := &pair{kafkaDir: filepath.Join(s.dir, "kafka")}
 	s.pair = p // measure stops it after an error
+	if isTLS {
+		p.kafkaCA = testcert.NewCA()
+	}
+
 	// Without the settings, the data of deleted topics would stay for a minute, and be written to
 	// disk during later runs.
-	if p.kafka, err = s.startKafka(ctx, p.kafkaDir, count, "log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100"); err != nil {
+	set := []string{"log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100"}
+	if p.kafka, err = s.startKafka(ctx, apachekafka.Config{Dir: p.kafkaDir, Nodes: count, Set: set, CA: p.kafkaCA}); err != nil {
 		return nil, err
 	}
 	return p, nil
 }
 
 // startKafka starts nodes with the heap of Kafka's start script, and waits until they are ready.
-func (s *session) startKafka(ctx context.Context, dir string, count int, set ...string) (*apachekafka.Cluster, error) {
+func (s *session) startKafka(ctx context.Context, cfg apachekafka.Config) (*apachekafka.Cluster, error) {
 	lib, err := apachekafka.Download(ctx, filepath.Join(s.dir, "jars"))
 	if err != nil {
 		return nil, err
 	}
 	s.kafkaJars = lib
-	c, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: dir, Nodes: count, Heap: "1g", Set: set})
+	cfg.Lib, cfg.Heap = lib, "1g"
+	c, err := apachekafka.Start(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +84,7 @@ func (s *session) startKafka(ctx context.Context, dir string, count int, set ...
 // withKafkaNodes calls f with new nodes of Kafka, and then removes their directory.
 func (s *session) withKafkaNodes(ctx context.Context, count int, set []string, f func(endpoint) error) error {
 	dir := filepath.Join(s.dir, "kafka")
-	c, err := s.startKafka(ctx, dir, count, set...)
+	c, err := s.startKafka(ctx, apachekafka.Config{Dir: dir, Nodes: count, Set: set})
 	if err == nil {
 		err = errors.Join(f(endpointOf(c)), c.Close())
 	}
@@ -85,8 +93,8 @@ func (s *session) withKafkaNodes(ctx context.Context, count int, set []string, f
 
 // startWarmKafka is startPairKafka for a Kafka that has run each kind of load. Three JVMs that
 // share the CPUs take five times as long as one to compile their code.
-func (s *session) startWarmKafka(ctx context.Context, count int) (*pair, error) {
-	p, err := s.startPairKafka(ctx, count)
+func (s *session) startWarmKafka(ctx context.Context, count int, isTLS bool) (*pair, error) {
+	p, err := s.startPairKafka(ctx, count, isTLS)
 	if err != nil || p.loadsAreWarm {
 		return p, err
 	}
@@ -147,7 +155,11 @@ func (s *session) stopPair() error {
 	return errors.Join(append(errs, os.RemoveAll(p.kafkaDir))...)
 }
 
-func (p *pair) kafkaEndpoint() endpoint { return endpointOf(p.kafka) }
+func (p *pair) kafkaEndpoint() endpoint {
+	e := endpointOf(p.kafka)
+	e.tls = clientTLS(p.kafkaCA)
+	return e
+}
 
 func endpointOf(c *apachekafka.Cluster) endpoint {
 	e := endpoint{addrs: c.Addrs()}

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/oncemq/oncemq/internal/tools/bench"
 )
 
@@ -43,6 +45,7 @@ func (l load) config(e endpoint, topic string, warmup, duration time.Duration) b
 	cfg.Brokers, cfg.Topic, cfg.Timeout = e.addrs, topic, waitTimeout
 	cfg.Producers, cfg.RecordBytes, cfg.BatchBytes = l.producers, recordBytes, l.batchBytes
 	cfg.Load = bench.Load{Rate: l.rate, Warmup: warmup, Duration: duration, PIDs: e.pids}
+	cfg.ClientOptions = []kgo.Opt{kgo.DialTLSConfig(e.tls)}
 	if l.withConsumer {
 		cfg.Mode = bench.EndToEnd
 	}

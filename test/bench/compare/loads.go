@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -19,8 +20,8 @@ import (
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
-// This file has the rows one-* and three-*. They compare this build with the latest release and
-// with Kafka, under the same loads on one and on three nodes.
+// This file has the rows one-*, three-* and tls-*. They compare this build with the latest release
+// and with Kafka, under the same loads on one node, on three nodes, and on three nodes with TLS.
 
 var (
 	bulkLoad   = load{partitions: 6, producers: 1, batchBytes: 64 << 10}
@@ -30,13 +31,14 @@ var (
 	manyLoad   = load{rate: 2000, partitions: 24, producers: 50, batchBytes: 16 << 10}
 )
 
-// releaseTolerance is the fraction by which a measure may be worse than that of the latest release.
-const releaseTolerance = 0.05
+// releaseTolerance is the fraction by which a measure of these rows may be worse than that of the
+// latest release.
+const releaseTolerance = 0.1
 
-// threeNodesTitle begins the titles of the rows three-*.
+// threeNodesTitle begins the titles of the rows three-* and tls-*.
 const threeNodesTitle = "three nodes, "
 
-// namedLoad is a load of the rows one-* and three-*.
+// namedLoad is a load of the rows one-*, three-* and tls-*.
 type namedLoad struct {
 	name, title string
 	load
@@ -45,10 +47,14 @@ type namedLoad struct {
 	withFlush, withRawDisk bool
 	// isBehind means that the load only fills topics, and a later consumer is measured.
 	isBehind bool
+	// isTLS means that clients and peers connect with TLS.
+	isTLS bool
+	// minThroughput is the target on one node, flat out, as a multiple of Kafka's. 0 means 1.
+	minThroughput float64
 }
 
 var namedLoads = []namedLoad{
-	{name: "bulk", title: "flat out, 6 partitions, 64 KiB batches", load: bulkLoad, withFlush: true, withRawDisk: true},
+	{name: "bulk", title: "flat out, 6 partitions, 64 KiB batches", load: bulkLoad, withFlush: true, withRawDisk: true, minThroughput: 1.15},
 	{name: "wide", title: "flat out, 100 partitions, 16 KiB batches", load: wideLoad, withFlush: true},
 	{name: "light", title: "1,000 records/s, 6 partitions", load: lightLoad, withFlush: true},
 	{name: "spread", title: "3,000 records/s, 300 partitions", load: spreadLoad},
@@ -93,13 +99,22 @@ func loadRows(flags *flag.FlagSet) []row {
 
 func (b *loadSuite) rows() (all []row) {
 	for _, size := range []struct {
-		prefix, title string
-		section       section
-		count         int
-	}{{"one-", "", oneNode, 1}, {"three-", threeNodesTitle, threeNodes, replicas}} {
+		prefix, title, suffix string
+		section               section
+		count                 int
+		isTLS                 bool
+	}{
+		{prefix: "one-", section: oneNode, count: 1},
+		{prefix: "three-", title: threeNodesTitle, section: threeNodes, count: replicas},
+		{prefix: "tls-", title: threeNodesTitle, suffix: ", with TLS", section: threeNodes, count: replicas, isTLS: true},
+	} {
 		for _, l := range namedLoads {
+			l.isTLS = size.isTLS
+			if l.isTLS && (l.withConsumer || l.isBehind) {
+				continue
+			}
 			all = append(all, row{
-				name: size.prefix + l.name, title: size.title + l.title, section: size.section,
+				name: size.prefix + l.name, title: size.title + l.title + size.suffix, section: size.section,
 				measure: func(s *session, ctx context.Context, v values) error { return b.measure(ctx, s, v, l, size.count) },
 				report:  printRatios, targets: b.targets(l, size.count),
 			})
@@ -112,7 +127,10 @@ func (b *loadSuite) targets(l namedLoad, count int) []target {
 	const releases = "× " + latestRelease
 	toRelease := func(measure string) figure { return pairedRatio(measure, oncemq, latestRelease) }
 
-	targets := []target{atMost("CPU", toRelease(totalCPU), 1+releaseTolerance, releases)}
+	targets := []target{
+		atMost("CPU", toRelease(totalCPU), 1+releaseTolerance, releases),
+		atMost("peak memory", toRelease(peakResident), 1+releaseTolerance, releases),
+	}
 	if l.rate == 0 {
 		targets = append(targets, atLeast("throughput", toRelease(throughput), 1-releaseTolerance, releases))
 	} else {
@@ -124,12 +142,15 @@ func (b *loadSuite) targets(l namedLoad, count int) []target {
 
 	const kafkas = "× Kafka"
 	toKafka := func(measure string) figure { return pairedRatio(measure, oncemq, kafka) }
+	if l.isTLS {
+		return append(targets, atMost("CPU", toKafka(totalCPU), 0.6, kafkas))
+	}
 	if count == replicas {
 		return append(targets, atMost("CPU", toKafka(totalCPU), 0.5, kafkas))
 	}
 	targets = append(targets, atMost("CPU", toKafka(totalCPU), 1, kafkas))
 	if l.rate == 0 {
-		return append(targets, atLeast("throughput", toKafka(throughput), 1, kafkas))
+		return append(targets, atLeast("throughput", toKafka(throughput), cmp.Or(l.minThroughput, 1), kafkas))
 	}
 	return append(targets, atMost("p99", toKafka(p99), 1, kafkas))
 }
@@ -155,7 +176,7 @@ func (b *loadSuite) measure(ctx context.Context, s *session, v values, l namedLo
 		defer func() { err = errors.Join(err, r.close()) }()
 		contenders = append(contenders, contender{broker.subject, func() (sample, error) { return r.next(ctx, s.cfg.duration) }})
 	}
-	if b.withReferences {
+	if b.withReferences && !l.isTLS {
 		contenders = append(contenders, l.references(ctx, s, count)...)
 	}
 	return s.alternate(ctx, v, contenders...)

@@ -11,9 +11,11 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+
+	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
 
-// loadBroker is a subject of the rows one-* and three-*.
+// loadBroker is a subject of the rows one-*, three-* and tls-*.
 type loadBroker struct {
 	subject string
 	open    func() (*loadCluster, error)
@@ -50,7 +52,7 @@ func (c *loadCluster) growWAL(ctx context.Context, topic string, partitions int)
 func (b *loadSuite) brokers(ctx context.Context, s *session, l namedLoad, count int) ([]loadBroker, error) {
 	var brokers []loadBroker
 	addBuild := func(subject, binary string) {
-		brokers = append(brokers, loadBroker{subject, func() (*loadCluster, error) { return b.openBuild(ctx, s, binary, count) }})
+		brokers = append(brokers, loadBroker{subject, func() (*loadCluster, error) { return b.openBuild(ctx, s, binary, count, l.isTLS) }})
 	}
 	if slices.Contains(s.cfg.subjects, oncemq) {
 		addBuild(oncemq, s.cfg.binary)
@@ -68,7 +70,7 @@ func (b *loadSuite) brokers(ctx context.Context, s *session, l namedLoad, count 
 		return brokers, nil
 	}
 
-	p, err := s.startWarmKafka(ctx, count)
+	p, err := s.startWarmKafka(ctx, count, l.isTLS)
 	if err != nil {
 		return nil, err
 	}
@@ -80,12 +82,20 @@ func (b *loadSuite) brokers(ctx context.Context, s *session, l namedLoad, count 
 }
 
 // openBuild starts new nodes, under the memory limit if there is one.
-func (b *loadSuite) openBuild(ctx context.Context, s *session, binary string, count int) (*loadCluster, error) {
+func (b *loadSuite) openBuild(ctx context.Context, s *session, binary string, count int, isTLS bool) (_ *loadCluster, err error) {
+	cfg := clusterOf(count)
+	var ca *testcert.CA
+	if isTLS {
+		ca = testcert.NewCA()
+		if cfg.Args, err = tlsArgs(ctx, binary, s.dir, ca); err != nil {
+			return nil, err
+		}
+	}
+
 	limits, err := newMemoryLimits(count, b.memoryMiB)
 	if err != nil {
 		return nil, errors.Join(err, limits.remove())
 	}
-	cfg := clusterOf(count)
 	cfg.Binary, cfg.Wrapper = binary, limits.wrapper
 	n, err := s.startNodes(ctx, cfg)
 	if err != nil {
@@ -93,6 +103,7 @@ func (b *loadSuite) openBuild(ctx context.Context, s *session, binary string, co
 	}
 
 	e, topics := n.endpoint(), 0
+	e.tls = clientTLS(ca)
 	return &loadCluster{
 		meter: meter{endpoint: e}, hasWAL: true,
 		newTopic: func(partitions int) (string, error) {

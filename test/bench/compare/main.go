@@ -119,7 +119,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	only := flags.String("only", "", "rows to measure, NAME for all NAME-* or else *-NAME, or none to only generate the pages (default: all): "+rowNames(all))
 	runner.Between(flags, &cfg.rounds, "rounds", suite.rounds, 1, 100, "runs of each subject per row")
 	runner.AtLeast(flags, &cfg.duration, "duration", suite.duration, 100*time.Millisecond, "measured time of each run, without a suite at most 30s")
-	runner.Between(flags, &cfg.warmup, "warmup", time.Minute, time.Second, 5*time.Minute, "load on Apache Kafka before its first run; the rows three-* get five times as much")
+	runner.Between(flags, &cfg.warmup, "warmup", time.Minute, time.Second, 5*time.Minute, "load on Apache Kafka before its first run; the rows three-* and tls-* each get five times as much")
 	flags.BoolVar(&cfg.check, "check", false, "fail unless all targets of the measured rows hold")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
 	flags.StringVar(&cfg.faultBinary, "fault-binary", "", "replaces --binary in runs with disk faults (default: build ./internal/testutil/brokerproc/faultbroker)")

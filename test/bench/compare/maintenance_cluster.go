@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -79,7 +80,7 @@ func (c *paymentCluster) startKafka(ctx context.Context) (err error) {
 	}
 	// By default, Kafka would remove a deleted segment only after a minute.
 	set := append([]string{"log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100"}, promptChecks...)
-	k, err := c.session.startKafka(ctx, filepath.Join(c.scratch, "kafka"), replicas, set...)
+	k, err := c.session.startKafka(ctx, apachekafka.Config{Dir: filepath.Join(c.scratch, "kafka"), Nodes: replicas, Set: set})
 	if err != nil {
 		return err
 	}

@@ -203,6 +203,18 @@ func wantVerdicts(t *testing.T, saved results, name string, want ...string) {
 	}
 }
 
+func TestLoadTargetsAgainstKafkaDependOnTheRow(t *testing.T) {
+	res := result{Values: values{oncemq: {throughput: {110}, totalCPU: {55}}, kafka: {throughput: {100}, totalCPU: {100}}}}
+	saved := results{"one-bulk": res, "one-wide": res, "three-bulk": res, "tls-bulk": res}
+
+	// The first three targets compare with the release.
+	wantVerdicts(t, saved, "one-bulk", notMeasured, notMeasured, notMeasured, holds, missed)
+	wantVerdicts(t, saved, "one-wide", notMeasured, notMeasured, notMeasured, holds, holds)
+	wantVerdicts(t, saved, "three-bulk", notMeasured, notMeasured, notMeasured, missed)
+	wantVerdicts(t, saved, "tls-bulk", notMeasured, notMeasured, notMeasured, holds)
+	wantLines(t, threeNodeTable(saved), "64 KiB batches, with TLS | CPU with kernel threads, µs/record | 55.0 | 100 | 0.55 | – |\n")
+}
+
 func TestScopeTablesSeparateThroughputFromLatency(t *testing.T) {
 	saved := results{
 		"scope-6": {Values: values{
@@ -283,7 +295,7 @@ func TestPaymentCheckRejectsDuplicatesAndDisorder(t *testing.T) {
 func TestOnlySelectsARowOrAllWithItsPrefixOrSuffix(t *testing.T) {
 	for only, want := range map[string]string{
 		"mirror":       "mirror",
-		"wide":         "one-wide, three-wide",
+		"wide":         "one-wide, three-wide, tls-wide",
 		"outbox,fetch": "fetch, outbox-backlog, outbox-debezium, outbox-latency, outbox-poll, outbox-memory",
 	} {
 		if selected, err := selectRows(rows(), only); err != nil || rowNames(selected) != want {
@@ -344,7 +356,8 @@ func TestVerdictsArePrintedButNotPublished(t *testing.T) {
 		t.Errorf("error %v; want pages without targets:\n%s", err, page)
 	}
 	wantLines(t, printed,
-		"p50 ≤ 1.05 × the release: 2.00 × the release, MISSED",
+		"p50 ≤ 1.1 × the release: 2.00 × the release, MISSED",
+		"peak memory ≤ 1.1 × the release: –, not measured",
 		"p99 ≤ 1 × Kafka: 0.800 × Kafka, holds",
 		"CPU ≤ 1 × Kafka: 0.600 × Kafka, holds",
 		"start ≤ 30 ms: –, not measured")

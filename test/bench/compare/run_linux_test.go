@@ -29,7 +29,7 @@ func TestSuitesRun(t *testing.T) {
 		"maintenance --only control-disk-512,large-quota,bulk,replay,replay-quota,backup,restore,rebuild --size 4": 18,
 		"startup --producers 500 --producer-partitions 3 --log-mib 8 --log-partitions 2":                           3,
 		"transactions --only one": 5,
-		"loads --only one-live,one-behind --age 0s --size 2 --warm-memory 2 --baseline " + binary: 4,
+		"loads --only one-live,one-behind,tls-bulk --age 0s --size 2 --warm-memory 2 --baseline " + binary: 9,
 	} {
 		dir := t.TempDir()
 		cfg, err := parseFlags(append(strings.Fields(args), "--rounds", "1", "--duration", "100ms", "--dir", dir, "--binary", binary))
