@@ -1,0 +1,179 @@
+package eventloop
+
+import (
+	"errors"
+	"os"
+	"runtime"
+	"sync"
+	"syscall"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// A runner can wait for events in two ways.
+//
+// It can park in the runtime's poller, like any goroutine. The process is then idle, and the runtime's
+// monitor thread goes to sleep. But the next submission to the disk wakes that thread, which then polls
+// every 70 µs. Between the events of a steady load, that takes half of what the loop saves.
+//
+// So after a streak of short waits, the runner waits in epoll_wait itself. It keeps its processor (the
+// runtime's P) meanwhile, and the monitor backs off. Other goroutines may need that processor, so the
+// runner does this only while another is idle, waits only shortly, and yields regularly.
+const (
+	shortWait     = 2 * time.Millisecond
+	busyStreak    = 8
+	yieldInterval = 5 * time.Millisecond // the runtime would preempt the runner after 10 ms
+)
+
+// systemPoller is an edge-triggered epoll instance.
+type systemPoller struct {
+	// mu is held during a poll, so that close cannot take fd away.
+	mu sync.Mutex
+	fd int
+
+	// bell is another epoll instance, on which a runner parks. It watches fd except in waitShortly,
+	// where each event would wake a thread of the runtime for nothing.
+	bell     *os.File
+	parking  syscall.RawConn
+	bellIsOn bool
+
+	streak     int // of short waits, up to busyStreak
+	yieldedAt  time.Time
+	processors processors
+	events     [128]unix.EpollEvent
+}
+
+func newSystemPoller() (*systemPoller, error) {
+	fd, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	if err != nil {
+		return nil, os.NewSyscallError("epoll_create1", err)
+	}
+	bell, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	if err != nil {
+		return nil, errors.Join(os.NewSyscallError("epoll_create1", err), unix.Close(fd))
+	}
+
+	// Package os polls a file only if it is non-blocking, and only then accepts a deadline.
+	err = errors.Join(
+		unix.SetNonblock(bell, true),
+		unix.EpollCtl(bell, unix.EPOLL_CTL_ADD, fd, &unix.EpollEvent{Events: unix.EPOLLIN}),
+	)
+	p := &systemPoller{fd: fd, bell: os.NewFile(uintptr(bell), "epoll"), bellIsOn: true, processors: newProcessors()}
+	p.parking, _ = p.bell.SyscallConn() // fails only for a nil file
+	if err = errors.Join(err, p.bell.SetDeadline(time.Time{})); err != nil {
+		p.close()
+		return nil, err
+	}
+	return p, nil
+}
+
+func (p *systemPoller) add(fd int) error {
+	const events = unix.EPOLLIN | unix.EPOLLOUT | unix.EPOLLRDHUP | unix.EPOLLET
+	err := unix.EpollCtl(p.fd, unix.EPOLL_CTL_ADD, fd, &unix.EpollEvent{Events: events, Fd: int32(fd)})
+	return os.NewSyscallError("epoll_ctl", err)
+}
+
+func (p *systemPoller) remove(fd int) { _ = unix.EpollCtl(p.fd, unix.EPOLL_CTL_DEL, fd, nil) }
+
+// close ends a running poll, and makes later ones return nothing.
+func (p *systemPoller) close() {
+	_ = p.bell.Close()
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	_ = unix.Close(p.fd)
+	p.fd = -1
+}
+
+// poll appends the events to ready. Even with wait, there may be none.
+func (p *systemPoller) poll(ready []event, wait bool) []event {
+	now := time.Now()
+	if p.streak == busyStreak && now.Sub(p.yieldedAt) > yieldInterval {
+		p.yieldedAt = now
+		runtime.Gosched()
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	var n int
+	switch {
+	case !wait:
+		n = p.collect()
+	case p.streak == busyStreak && p.processors.haveSpare():
+		n = p.waitShortly()
+	default:
+		n = p.park(now)
+	}
+
+	for _, e := range p.events[:n] {
+		ready = append(ready, event{fd: int(e.Fd), events: eventsOf(e.Events)})
+	}
+	return ready
+}
+
+// collect fills p.events without waiting, and returns their number. The call is hidden from the
+// scheduler, which would wake its monitor.
+func (p *systemPoller) collect() int {
+	events := unsafe.Pointer(&p.events[0])
+	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(p.fd), uintptr(events), uintptr(len(p.events)), 0, 0, 0)
+	if errno != 0 {
+		return 0
+	}
+	return int(n)
+}
+
+// waitShortly is collect with a wait on the runner's thread. It ends the streak if nothing happens.
+func (p *systemPoller) waitShortly() int {
+	p.setBell(false)
+	n, err := unix.EpollWait(p.fd, p.events[:], int(shortWait.Milliseconds()))
+	if n <= 0 && err != unix.EINTR {
+		p.streak = 0
+	}
+	return max(n, 0)
+}
+
+// park is collect with a wait in the runtime's poller, which began at the given time.
+func (p *systemPoller) park(began time.Time) (n int) {
+	p.setBell(true)
+	_ = p.parking.Read(func(uintptr) bool { // fails only after close
+		n = p.collect()
+		return n > 0
+	})
+
+	if time.Since(began) < shortWait {
+		p.streak = min(p.streak+1, busyStreak)
+	} else {
+		p.streak = 0
+	}
+	return n
+}
+
+// setBell turns the bell on or off. That needs no resources, so it fails only after close.
+func (p *systemPoller) setBell(on bool) {
+	if on == p.bellIsOn {
+		return
+	}
+	p.bellIsOn = on
+
+	var e unix.EpollEvent
+	if on {
+		e.Events = unix.EPOLLIN
+	}
+	_ = p.parking.Control(func(bell uintptr) { _ = unix.EpollCtl(int(bell), unix.EPOLL_CTL_MOD, p.fd, &e) })
+}
+
+func eventsOf(mask uint32) (events Events) {
+	if mask&(unix.EPOLLRDHUP|unix.EPOLLHUP|unix.EPOLLERR) != 0 {
+		return Readable | Writable | HungUp
+	}
+	if mask&unix.EPOLLIN != 0 {
+		events |= Readable
+	}
+	if mask&unix.EPOLLOUT != 0 {
+		events |= Writable
+	}
+	return events
+}

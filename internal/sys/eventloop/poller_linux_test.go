@@ -1,0 +1,89 @@
+package eventloop
+
+import (
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/oncemq/oncemq/internal/testutil/waittest"
+)
+
+// watchedPipe returns a function that sends a byte through a pipe which l watches, and waits until a task
+// has read it.
+func watchedPipe(t *testing.T, l *Loop) (roundTrip func()) {
+	var ends [2]int
+	if err := unix.Pipe2(ends[:], unix.O_NONBLOCK); err != nil {
+		t.Fatal(err)
+	}
+	got := make(chan struct{}, 1)
+	reader := l.NewTask(Input, "reader", func() {
+		if n, _ := unix.Read(ends[0], make([]byte, 1)); n == 1 {
+			got <- struct{}{}
+		}
+	})
+	stop, err := l.Watch(ends[0], func(Events) { reader.Wake() })
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		stop()
+		unix.Close(ends[0])
+		unix.Close(ends[1])
+	})
+
+	return func() {
+		if _, err := unix.Write(ends[1], []byte{1}); err != nil {
+			t.Fatal(err)
+		}
+		<-got
+	}
+}
+
+// The bell is off during a streak, and an event would be lost if it stayed off.
+func TestEventsArriveInAStreakAndAfterIt(t *testing.T) {
+	forEachCoreCount(t, func(t *testing.T, _ int) {
+		var l Loop
+		roundTrip := watchedPipe(t, &l)
+		for range 3 {
+			for range 20 * busyStreak {
+				roundTrip()
+			}
+
+			// An idle loop has only the runner that sleeps, and no timer.
+			waittest.Poller{Interval: time.Millisecond, Timeout: time.Minute}.Until(t, "an idle loop", func() bool {
+				l.mu.Lock()
+				defer l.mu.Unlock()
+				return len(l.active) == 0 && l.poller.inUse && !l.watchdog.armed
+			})
+		}
+	})
+}
+
+func TestEventsArriveBesideABusyAndAHungTask(t *testing.T) {
+	forEachCoreCount(t, func(t *testing.T, _ int) {
+		var l Loop
+		roundTrip := watchedPipe(t, &l)
+		var busy *Task
+		busy = l.NewTask(Turn, "busy", func() {
+			if t.Context().Err() == nil {
+				busy.Wake()
+			}
+		})
+		busy.Wake()
+		roundTrip()
+
+		l.NewTask(Disk, "hung", func() { <-t.Context().Done() }).Wake()
+		for range 3 {
+			roundTrip()
+		}
+	})
+}
+
+func TestFailedWatchLeavesNoPoller(t *testing.T) {
+	var l Loop
+	if _, err := l.Watch(-1, func(Events) {}); err == nil || l.poller != nil {
+		t.Fatalf("Watch of no descriptor = %v, poller %v", err, l.poller)
+	}
+	watchedPipe(t, &l)()
+}
