@@ -11,7 +11,7 @@ MODULES := . test/conformance/go
 CONCURRENT := ./producer $(addprefix ./internal/,base/loglimit base/memlimit base/workqueue \
 	checklist/collect cluster/... consumergroup/coordinator consumergroup/sharecalls coordination httplimit httpserver/... mirror \
 	replication/catchup replication/partition replication/raftgroup security/audit security/oauth server/... \
-	storage/offlinelog storage/raftlog tools/localcluster transaction/txncalls transaction/txncoord)
+	storage/offlinelog storage/raftlog sys/aio sys/eventloop sys/rawsock tools/localcluster transaction/txncalls transaction/txncoord)
 
 # golangci-lint runs all analyzers of go vet, so the tests need not repeat a part of it for each set of flags.
 GO_TEST = go test -vet=off
@@ -170,7 +170,7 @@ bench:
 
 # Rewrites only the figures of the loads on one and three nodes. It needs the same as bench.
 bench-loads:
-	CGO_ENABLED=0 go run ./test/bench/compare --only one,three --subjects oncemq,kafka --duration 2s --warmup 40s $(BENCH_FLAGS)
+	CGO_ENABLED=0 go run ./test/bench/compare --only one,three,tls --subjects oncemq,kafka --duration 2s --warmup 40s $(BENCH_FLAGS)
 
 # Compares dedup.scope=topic with partition scope. Needs an idle machine.
 bench-scope:

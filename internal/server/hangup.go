@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
 // callWatch ends the waits of a request whose client has hung up, or that keeps other requests
@@ -92,6 +93,9 @@ func (c *connection) HungUp() bool { return hungUp(c.nc) }
 // hungUp reports whether the client has closed or reset the connection, even if unread requests
 // precede the close. It does not block.
 func hungUp(nc net.Conn) bool {
+	if socket, ok := nc.(*rawsock.Conn); ok && socket.Raw() != nil {
+		return socketHungUp(socket.Raw())
+	}
 	if wrapper, ok := nc.(interface{ NetConn() net.Conn }); ok {
 		return hungUp(wrapper.NetConn())
 	}
@@ -101,11 +105,12 @@ func hungUp(nc net.Conn) bool {
 		return nc.SetWriteDeadline(time.Time{}) != nil
 	}
 	raw, err := socket.SyscallConn()
-	if err != nil {
-		return false
-	}
+	return err == nil && socketHungUp(raw)
+}
+
+func socketHungUp(raw syscall.RawConn) bool {
 	var events int16
-	err = raw.Control(func(fd uintptr) {
+	err := raw.Control(func(fd uintptr) {
 		fds := []unix.PollFd{{Fd: int32(fd), Events: pollHangUp}}
 		if n, err := unix.Poll(fds, 0); err == nil && n > 0 {
 			events = fds[0].Revents

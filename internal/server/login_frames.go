@@ -39,6 +39,8 @@ func (c *connection) readLoginFrame(length, size int) ([]byte, error) {
 			return nil, err
 		}
 	}
+
+	c.leaveLoop() // a client that re-authenticates may be a producer
 	return frame, nil
 }
 

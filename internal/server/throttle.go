@@ -103,6 +103,7 @@ func (c *connection) mute(awaited bool) error {
 		return nil
 	}
 
+	c.leaveLoop()
 	t := &c.server.throttling
 	start := c.server.Now()
 	c.mutes++
@@ -199,7 +200,7 @@ func (c *produceCall) chargeProducers() {
 }
 
 // mutedSequenceGaps keeps a quota from turning a temporary sequence gap into a fatal error. It
-// belongs to the writer goroutine.
+// belongs to the writer.
 //
 // Suppose that a producer has batches 1 and 2 in flight, and that batch 1 gets a retriable error.
 // For some seconds the partition would give batch 2 a retriable error too. But if a quota mutes the

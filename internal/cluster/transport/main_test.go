@@ -16,6 +16,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
+	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
 func TestMain(m *testing.M) {
@@ -160,6 +161,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		nc = &pipeEnd{nc, l.w, l.node}
 	}
 	if err == nil {
+		nc = rawsock.New(nc) // only this closes the socket once it has moved to the event loop
 		l.w.note(l.node, nc)
 	}
 	return nc, err

@@ -21,6 +21,8 @@ type storage struct {
 	failed error
 	// inReady is set while Raft asks for entries to apply.
 	inReady bool
+	// beforeRead is called before a read that may have to wait for the disk.
+	beforeRead func()
 }
 
 func (s *storage) beginReady() {
@@ -46,6 +48,9 @@ func (s *storage) leads() bool {
 // Entries implements raft.Storage. Raft sends an empty append if a leader gets no entries.
 func (s *storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	if !s.leads() {
+		if !s.inReady {
+			s.beforeRead()
+		}
 		entries, err := s.Log.Entries(lo, hi, maxSize)
 		return entries, s.record(err)
 	}
@@ -55,6 +60,7 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 		return nil, nil
 	}
 
+	s.beforeRead()
 	entries, err := s.ReadEntries(raftid.Index(lo), raftid.Index(hi), int(min(maxSize, maxMessageBytes)))
 	if s.core.catchUp.OthersHave(raftid.Index(lo), err) {
 		s.core.leaveToCatchUp(raftid.Index(lo))
@@ -67,6 +73,9 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 // does not commit it; such an entry is of an earlier term.
 func (s *storage) Term(i uint64) (uint64, error) {
 	if !s.leads() {
+		if !s.Segments().KnowsTerm(raftid.Index(i)) {
+			s.beforeRead()
+		}
 		term, err := s.Log.Term(i)
 		return term, s.record(err)
 	}

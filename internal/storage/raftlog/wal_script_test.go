@@ -226,6 +226,9 @@ func (g *walGroup) close() error {
 
 // walNode runs several Raft groups on one WAL, and knows what each must hold.
 type walNode struct {
+	// startWrite, if set, gets the writes that the framer submits.
+	startWrite func(vfs.File, vfs.SyncedWrite)
+
 	t            testing.TB
 	mem          *memfs.FS
 	inject       func(errfs.Op) error
@@ -288,7 +291,11 @@ func (n *walNode) start(flushers int, cfg WALConfig) error {
 	for _, g := range n.groups {
 		g.log = nil
 	}
-	state, report, err := statefile.Open(n.fs, stateDir, n.boot)
+	var files vfs.FS = n.fs
+	if n.startWrite != nil {
+		files = startingFS{FS: n.fs, start: n.startWrite}
+	}
+	state, report, err := statefile.Open(files, stateDir, n.boot)
 	if err != nil {
 		return err
 	}

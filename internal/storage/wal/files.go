@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/sys/aio"
 )
 
 // DirName is the name of the WAL's directory in the data directory.
@@ -147,7 +148,11 @@ func NewWriter(fsys vfs.FS, dataDir string, salt Salt) *Writer {
 // frame may or may not be valid, and no later one may be acknowledged until Layout.Start has passed
 // it.
 func (w *Writer) Write(slot Slot, records []*Record) error {
-	if err := w.write(slot, records); err != nil {
+	return frameError(slot, w.write(slot, records))
+}
+
+func frameError(slot Slot, err error) error {
+	if err != nil {
 		return fmt.Errorf("write WAL frame %d: %w", slot.Sequence, err)
 	}
 	return nil
@@ -167,6 +172,27 @@ func (w *Writer) write(slot Slot, records []*Record) error {
 		w.number = slot.File
 	}
 
+	return vfs.WriteSynced(w.file, w.encode(slot, records), slot.Position)
+}
+
+// Start is Write for a task of an event loop. It reports whether the write has started, which needs a
+// file that is open already and a system that writes in the background. The loop then calls ended, as
+// vfs.SyncedWrite describes.
+func (w *Writer) Start(s *aio.Submitter, slot Slot, records []*Record, ended func(done bool, err error)) bool {
+	if w.file == nil || w.number != slot.File {
+		return false
+	}
+
+	return vfs.StartSynced(w.file, vfs.SyncedWrite{
+		Submitter: s,
+		Bytes:     w.encode(slot, records),
+		Offset:    slot.Position,
+		Ended:     func(done bool, err error) { ended(done, frameError(slot, err)) },
+	})
+}
+
+// encode returns the bytes of a frame, which are valid until the next call.
+func (w *Writer) encode(slot Slot, records []*Record) []byte {
 	var size int64
 	for _, r := range records {
 		size += r.Size()
@@ -175,8 +201,7 @@ func (w *Writer) write(slot Slot, records []*Record) error {
 	if size > int64(len(w.buf)) {
 		w.buf = vfs.AlignedBuffer(int(min(2*size, MaxFrameBytes)))
 	}
-
-	return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot, records), slot.Position)
+	return appendFrame(w.buf[:0], w.salt, slot, records)
 }
 
 // Close closes the open file. The Writer stays usable.
