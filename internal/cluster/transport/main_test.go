@@ -15,8 +15,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
-	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/sys/rawsock"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 func TestMain(m *testing.M) {
