@@ -37,6 +37,12 @@ type Loop struct {
 type runner struct {
 	task  *Task     // the one that it is running, or nil
 	since time.Time // when that began
+	// stalled is set from the check that finds the task blocked until the task returns.
+	stalled bool
+
+	// The runner itself owns the results of its latest poll.
+	ready  []event
+	notify []func(Events) // for each of ready
 }
 
 func (l *Loop) enqueue(t *Task) {
@@ -97,7 +103,7 @@ func (l *Loop) next(r *runner) *Task {
 		}
 
 		// The pass is over. Polling between any two passes keeps busy tasks from starving the sockets.
-		if l.needsPoll() {
+		if l.needsPoll() || l.poller != nil && l.queued > 0 {
 			l.poll(r)
 		} else if l.queued == 0 {
 			l.deactivate(r)
@@ -138,6 +144,9 @@ func (l *Loop) beginTask(r *runner, t *Task) {
 	l.armWatchdog()
 
 	switch {
+	case l.watchdog.blocked[t.name] > 0:
+		// What blocks one task may block all of its kind, and the watchdog finds only one per check.
+		l.detach(r)
 	case l.busySince.IsZero():
 		l.busySince = r.since
 	case l.queued > 0 && r.since.Sub(l.busySince) > longPass:
@@ -151,6 +160,7 @@ func (l *Loop) beginTask(r *runner, t *Task) {
 // endTask reports whether the runner goes on. One that was detached does so only if no other is active.
 func (l *Loop) endTask(r *runner) bool {
 	t := r.task
+	l.watchdog.release(r)
 	r.task = nil
 	t.runner = nil
 	if t.state == runningAndWoken {

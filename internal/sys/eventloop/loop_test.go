@@ -130,6 +130,29 @@ func TestWatchdogTakesOverAndReportsAHangOnce(t *testing.T) {
 	})
 }
 
+func TestStallsOfOneKindDoNotAddUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var l Loop
+		disk, wrote := make(chan struct{}), make(chan struct{})
+		for range 1000 {
+			l.NewTask(Turn, "replica", func() { <-disk }).Wake()
+		}
+		start := time.Now()
+		l.NewTask(Output, "writer", func() { close(wrote) }).Wake()
+		if <-wrote; time.Since(start) > checkInterval+stallTime {
+			t.Errorf("a write waits for %v", time.Since(start))
+		}
+
+		// Afterward the replicas share the loop again.
+		close(disk)
+		synctest.Wait()
+		l.NewTask(Turn, "replica", func() { time.Sleep(time.Second) }).Wake()
+		if time.Sleep(2 * time.Second); l.Stalls()["replica"] != 2 {
+			t.Errorf("stalls %v, want one for each of the two incidents", l.Stalls())
+		}
+	})
+}
+
 func TestShortStallIsNoHang(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, release := newBlockedLoop(t, false)

@@ -27,10 +27,13 @@ const (
 	yieldInterval = 5 * time.Millisecond // the runtime would preempt the runner after 10 ms
 )
 
+// maxEvents limits the results of one poll. The others come with the next.
+const maxEvents = 128
+
 // systemPoller is an edge-triggered epoll instance.
 type systemPoller struct {
-	// mu is held during a poll, so that close cannot take fd away.
-	mu sync.Mutex
+	// mu keeps fd open while runners poll it.
+	mu sync.RWMutex
 	fd int
 
 	// bell is another epoll instance, on which a runner parks. It watches fd except in waitShortly,
@@ -42,7 +45,6 @@ type systemPoller struct {
 	streak     int // of short waits, up to busyStreak
 	yieldedAt  time.Time
 	processors processors
-	events     [128]unix.EpollEvent
 }
 
 func newSystemPoller() (*systemPoller, error) {
@@ -87,7 +89,7 @@ func (p *systemPoller) close() {
 	p.fd = -1
 }
 
-// poll appends the events to ready. Even with wait, there may be none.
+// poll appends the events to ready. Even with wait, there may be none. One runner at a time may call it.
 func (p *systemPoller) poll(ready []event, wait bool) []event {
 	now := time.Now()
 	if p.streak == busyStreak && now.Sub(p.yieldedAt) > yieldInterval {
@@ -95,52 +97,50 @@ func (p *systemPoller) poll(ready []event, wait bool) []event {
 		runtime.Gosched()
 	}
 
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	var n int
 	switch {
 	case !wait:
-		n = p.collect()
+		return p.collect(ready)
 	case p.streak == busyStreak && p.processors.haveSpare():
-		n = p.waitShortly()
+		return p.waitShortly(ready)
 	default:
-		n = p.park(now)
+		return p.park(ready, now)
 	}
-
-	for _, e := range p.events[:n] {
-		ready = append(ready, event{fd: int(e.Fd), events: eventsOf(e.Events)})
-	}
-	return ready
 }
 
-// collect fills p.events without waiting, and returns their number. The call is hidden from the
-// scheduler, which would wake its monitor.
-func (p *systemPoller) collect() int {
-	events := unsafe.Pointer(&p.events[0])
-	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(p.fd), uintptr(events), uintptr(len(p.events)), 0, 0, 0)
+// collect is poll without a wait, for any runner. The call is hidden from the scheduler, which would wake
+// its monitor.
+func (p *systemPoller) collect(ready []event) []event {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+
+	var events [maxEvents]unix.EpollEvent
+	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(p.fd), uintptr(unsafe.Pointer(&events)), maxEvents, 0, 0, 0)
 	if errno != 0 {
-		return 0
+		return ready
 	}
-	return int(n)
+	return appendEvents(ready, events[:n])
 }
 
 // waitShortly is collect with a wait on the runner's thread. It ends the streak if nothing happens.
-func (p *systemPoller) waitShortly() int {
+func (p *systemPoller) waitShortly(ready []event) []event {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
 	p.setBell(false)
-	n, err := unix.EpollWait(p.fd, p.events[:], int(shortWait.Milliseconds()))
+
+	var events [maxEvents]unix.EpollEvent
+	n, err := unix.EpollWait(p.fd, events[:], int(shortWait.Milliseconds()))
 	if n <= 0 && err != unix.EINTR {
 		p.streak = 0
 	}
-	return max(n, 0)
+	return appendEvents(ready, events[:max(n, 0)])
 }
 
 // park is collect with a wait in the runtime's poller, which began at the given time.
-func (p *systemPoller) park(began time.Time) (n int) {
+func (p *systemPoller) park(ready []event, began time.Time) []event {
 	p.setBell(true)
 	_ = p.parking.Read(func(uintptr) bool { // fails only after close
-		n = p.collect()
-		return n > 0
+		ready = p.collect(ready)
+		return len(ready) > 0
 	})
 
 	if time.Since(began) < shortWait {
@@ -148,7 +148,7 @@ func (p *systemPoller) park(began time.Time) (n int) {
 	} else {
 		p.streak = 0
 	}
-	return n
+	return ready
 }
 
 // setBell turns the bell on or off. That needs no resources, so it fails only after close.
@@ -165,15 +165,19 @@ func (p *systemPoller) setBell(on bool) {
 	_ = p.parking.Control(func(bell uintptr) { _ = unix.EpollCtl(int(bell), unix.EPOLL_CTL_MOD, p.fd, &e) })
 }
 
-func eventsOf(mask uint32) (events Events) {
-	if mask&(unix.EPOLLRDHUP|unix.EPOLLHUP|unix.EPOLLERR) != 0 {
-		return Readable | Writable | HungUp
+func appendEvents(ready []event, events []unix.EpollEvent) []event {
+	for _, e := range events {
+		var happened Events
+		if e.Events&unix.EPOLLIN != 0 {
+			happened |= Readable
+		}
+		if e.Events&unix.EPOLLOUT != 0 {
+			happened |= Writable
+		}
+		if e.Events&(unix.EPOLLRDHUP|unix.EPOLLHUP|unix.EPOLLERR) != 0 {
+			happened = Readable | Writable | HungUp
+		}
+		ready = append(ready, event{fd: int(e.Fd), events: happened})
 	}
-	if mask&unix.EPOLLIN != 0 {
-		events |= Readable
-	}
-	if mask&unix.EPOLLOUT != 0 {
-		events |= Writable
-	}
-	return events
+	return ready
 }

@@ -1,6 +1,7 @@
 package eventloop
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -78,6 +79,51 @@ func TestEventsArriveBesideABusyAndAHungTask(t *testing.T) {
 			roundTrip()
 		}
 	})
+}
+
+// With one processor, the runner that sleeps in the poller cannot wake up while another is busy.
+func TestBusyRunnerPollsBesideASleepingOne(t *testing.T) {
+	var l Loop
+	fd, err := unix.Eventfd(0, unix.EFD_NONBLOCK)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(fd)
+
+	// The test stands for the sleeping runner, which never returns.
+	system, err := newSystemPoller()
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.poller = &poller{system: system, watchers: map[int]func(Events){}, inUse: true}
+	var noticed atomic.Bool
+	stop, err := l.Watch(fd, func(e Events) {
+		if e&Readable != 0 {
+			noticed.Store(true)
+		}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stop()
+
+	var busy *Task
+	passes, done := 0, make(chan struct{})
+	busy = l.NewTask(Turn, "busy", func() {
+		if passes++; passes == 1 {
+			unix.Write(fd, []byte{1, 0, 0, 0, 0, 0, 0, 0})
+		}
+		if noticed.Load() {
+			close(done)
+		} else {
+			busy.Wake()
+		}
+	})
+	busy.Wake()
+
+	if <-done; passes > 2 {
+		t.Errorf("the event has waited for %d passes", passes)
+	}
 }
 
 func TestFailedWatchLeavesNoPoller(t *testing.T) {

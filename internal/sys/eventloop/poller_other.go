@@ -12,4 +12,5 @@ func newSystemPoller() (*systemPoller, error) { return nil, errors.ErrUnsupporte
 func (*systemPoller) add(int) error                      { return errors.ErrUnsupported }
 func (*systemPoller) remove(int)                         {}
 func (*systemPoller) close()                             {}
+func (*systemPoller) collect(ready []event) []event      { return ready }
 func (*systemPoller) poll(ready []event, _ bool) []event { return ready }

@@ -16,15 +16,11 @@ type event struct {
 	events Events
 }
 
-// poller watches file descriptors for a Loop, whose mutex guards the first two fields. The runner that
-// has set inUse owns the others.
+// poller watches file descriptors for a Loop, whose mutex guards its fields.
 type poller struct {
+	system   *systemPoller
 	watchers map[int]func(Events)
-	inUse    bool
-
-	system *systemPoller
-	ready  []event
-	notify []func(Events) // for each of ready
+	inUse    bool // a runner is in system.poll
 }
 
 // Watch calls notify on the loop whenever fd becomes readable or writable, until stop is called, which
@@ -75,32 +71,44 @@ func (l *Loop) needsPoll() bool { return l.poller != nil && !l.poller.inUse }
 // hold l.mu, which is released meanwhile.
 func (l *Loop) poll(r *runner) {
 	p := l.poller
-	p.inUse = true
+	if p.inUse {
+		// The runner that sleeps in the poller may get no processor while this one is busy.
+		l.mu.Unlock()
+		r.ready = p.system.collect(r.ready[:0])
+		l.mu.Lock()
+	} else {
+		l.usePoller(r, p)
+	}
 
-	// Nothing interrupts the wait. A task that is woken meanwhile gets a new runner.
+	for _, e := range r.ready {
+		r.notify = append(r.notify, p.watchers[e.fd])
+	}
+	l.mu.Unlock()
+	for i, notify := range r.notify {
+		if notify != nil {
+			notify(r.ready[i].events)
+		}
+	}
+	l.mu.Lock()
+
+	clear(r.notify)
+	r.notify = r.notify[:0]
+}
+
+// usePoller fills r.ready. Nothing interrupts its wait: a task that is woken meanwhile gets a new runner.
+func (l *Loop) usePoller(r *runner, p *poller) {
 	waits := l.queued == 0
 	if waits {
 		l.deactivate(r)
 	}
-	l.mu.Unlock()
-	p.ready = p.system.poll(p.ready[:0], waits)
-	l.mu.Lock()
-	if waits {
-		l.active = append(l.active, r)
-	}
+	p.inUse = true
 
-	for _, e := range p.ready {
-		p.notify = append(p.notify, p.watchers[e.fd])
-	}
 	l.mu.Unlock()
-	for i, notify := range p.notify {
-		if notify != nil {
-			notify(p.ready[i].events)
-		}
-	}
-	clear(p.notify)
-	p.notify = p.notify[:0]
+	r.ready = p.system.poll(r.ready[:0], waits)
 	l.mu.Lock()
 
 	p.inUse = false
+	if waits {
+		l.active = append(l.active, r)
+	}
 }

@@ -17,17 +17,21 @@ const (
 
 // watchdog takes the loop away from tasks that block. Loop.mu guards its fields.
 type watchdog struct {
-	timer   *time.Timer
-	armed   bool
-	stalled []stall // the tasks that have neither returned nor been reported
-	stalls  map[string]int64
+	timer *time.Timer
+	armed bool
+	// unreported has the stalled runners for which Hung was not called, and how many checks they have seen.
+	unreported map[*runner]int
+	// By the name of the task: the stalled runners, and all that ever were.
+	blocked, stalls map[string]int64
 }
 
-// stall is a run of a task that the watchdog has detached.
-type stall struct {
-	runner *runner
-	since  time.Time // tells this run from the runner's later ones
-	checks int
+// release notes that the runner's task has returned.
+func (w *watchdog) release(r *runner) {
+	if r.stalled {
+		r.stalled = false
+		w.blocked[r.task.name]--
+		delete(w.unreported, r)
+	}
 }
 
 // Stalls returns how often the watchdog has had to take the loop away from the tasks of each name.
@@ -45,6 +49,8 @@ func (l *Loop) armWatchdog() {
 	case w.armed:
 	case w.timer == nil:
 		w.timer = time.AfterFunc(checkInterval, l.check)
+		w.unreported = map[*runner]int{}
+		w.blocked = map[string]int64{}
 		w.stalls = map[string]int64{}
 	default:
 		w.timer.Reset(checkInterval)
@@ -66,27 +72,25 @@ func (l *Loop) detachStalled() (hung []string) {
 	defer l.mu.Unlock()
 	w := &l.watchdog
 
-	for i := range w.stalled {
-		w.stalled[i].checks++
-	}
-	w.stalled = slices.DeleteFunc(w.stalled, func(s stall) bool {
-		ended := s.runner.task == nil || s.runner.since != s.since
-		if !ended && s.checks == hungChecks {
-			hung = append(hung, s.runner.task.name)
+	for r := range w.unreported {
+		if w.unreported[r]++; w.unreported[r] == hungChecks {
+			hung = append(hung, r.task.name)
+			delete(w.unreported, r)
 		}
-		return ended || s.checks == hungChecks
-	})
+	}
 
 	for _, r := range slices.Clone(l.active) {
 		if r.task != nil && time.Since(r.since) >= stallTime {
 			w.stalls[r.task.name]++
-			w.stalled = append(w.stalled, stall{runner: r, since: r.since})
+			w.blocked[r.task.name]++
+			w.unreported[r] = 0
+			r.stalled = true
 			l.detach(r)
 		}
 	}
 
 	w.armed = false
-	if len(w.stalled)+len(l.active) > 0 {
+	if len(w.unreported)+len(l.active) > 0 {
 		l.armWatchdog()
 	}
 	return hung
