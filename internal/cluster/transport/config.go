@@ -69,8 +69,8 @@ type Config struct {
 }
 
 // Handler receives messages from peers and reports about sent ones. Its methods are called
-// concurrently. Only Call may block, since others run on the event loop. None may close the Transport. No method is called after
-// Transport.Close returns.
+// concurrently. Only Call may block, because the other methods may run on the event loop. None may close
+// the Transport, and none is called after Transport.Close returns.
 type Handler interface {
 	// Message delivers a Raft message. Its entries' data alias a buffer that the transport does not
 	// reuse.

@@ -84,6 +84,7 @@ func (r *Replica) ApplyRetention(limit batch.Offset) {
 
 // runMaintenance runs the scheduled tasks on the loop.
 func (r *Replica) runMaintenance(now time.Time) {
+	r.sm.raft.LeaveEventLoop() // the tasks may go through all producers or segments
 	tasks := r.tasks.Take()
 	if tasks&raftgroup.TaskExpireProducers != 0 {
 		r.sm.expire(now)

@@ -114,7 +114,7 @@ func NewCore(id raftid.Replica, cfg Config, m StateMachine) (*Core, error) {
 	defer log.ReleaseSnapshotBody()
 
 	var node *raft.RawNode
-	storage := &storage{Log: log, beforeRead: func() {}}
+	storage := &storage{Log: log, leaveEventLoop: func() {}}
 	err := storage.guard(func() (err error) {
 		node, err = raft.NewRawNode(raftConfig(id, storage, logger, window))
 		return err
@@ -480,6 +480,7 @@ func (c *Core) snapshotAtBoundary() {
 	if c.IsReplicated() && !slices.ContainsFunc(c.log.Segments().Segments(), startsHere) {
 		return
 	}
+	c.LeaveEventLoop()
 	c.pendingSnapshots.add(c.applied, c.appliedTerm, c.sm.Snapshot())
 }
 

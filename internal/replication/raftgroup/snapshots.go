@@ -337,6 +337,7 @@ type incomingSnapshot struct {
 // beginInstall records a snapshot that is handed to the log writer. To their waiters, all unapplied
 // entries count as truncated.
 func (c *Core) beginInstall(s *pb.Snapshot) {
+	c.LeaveEventLoop()
 	b, err := c.decodeSnapshot(s)
 	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)
 	parsed, err := c.sm.ParseSnapshot(b)

@@ -182,6 +182,10 @@ func (c *Core) SetDiverged(diverged bool) { c.health.diverged = diverged }
 // Defer runs f on the loop in the next turn, unless the replica is offline or closed.
 func (c *Core) Defer(f func(now time.Time)) { c.deferred = append(c.deferred, f) }
 
+// LeaveEventLoop lets the other replicas go on beside the rest of this turn. It must precede a read from
+// the disk, and work that grows with the state.
+func (c *Core) LeaveEventLoop() { c.storage.leaveEventLoop() }
+
 // ReportFileError reports the error of a job that has read or written the replica's key runs. A
 // full disk releases the node's reserve, corruption goes to the host, and a failed fsync ends the
 // process.

@@ -137,6 +137,9 @@ type Writer struct {
 	file    vfs.File // nil before the first frame
 	number  int      // of file
 	buf     []byte   // aligned for BypassCache
+
+	encoded    []byte // the part of buf that has the frame of encodedFor, or nil
+	encodedFor Slot
 }
 
 // NewWriter returns a Writer for the WAL in dataDir. It does no I/O.
@@ -148,7 +151,9 @@ func NewWriter(fsys vfs.FS, dataDir string, salt Salt) *Writer {
 // frame may or may not be valid, and no later one may be acknowledged until Layout.Start has passed
 // it.
 func (w *Writer) Write(slot Slot, records []*Record) error {
-	return frameError(slot, w.write(slot, records))
+	err := w.write(slot, records)
+	w.encoded = nil
+	return frameError(slot, err)
 }
 
 func frameError(slot Slot, err error) error {
@@ -191,8 +196,12 @@ func (w *Writer) Start(s *aio.Submitter, slot Slot, records []*Record, ended fun
 	})
 }
 
-// encode returns the bytes of a frame, which are valid until the next call.
+// encode returns the bytes of a frame. It keeps them for a Write that repeats a Start.
 func (w *Writer) encode(slot Slot, records []*Record) []byte {
+	if w.encoded != nil && w.encodedFor == slot {
+		return w.encoded
+	}
+
 	var size int64
 	for _, r := range records {
 		size += r.Size()
@@ -201,7 +210,9 @@ func (w *Writer) encode(slot Slot, records []*Record) []byte {
 	if size > int64(len(w.buf)) {
 		w.buf = vfs.AlignedBuffer(int(min(2*size, MaxFrameBytes)))
 	}
-	return appendFrame(w.buf[:0], w.salt, slot, records)
+	w.encoded = appendFrame(w.buf[:0], w.salt, slot, records)
+	w.encodedFor = slot
+	return w.encoded
 }
 
 // Close closes the open file. The Writer stays usable.
