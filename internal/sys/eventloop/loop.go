@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 )
 
 // longPass is how long a pass may take before another runner joins it.
@@ -125,7 +127,8 @@ func (l *Loop) beginPass() {
 // take returns the next task of the pass, or nil at its end.
 func (l *Loop) take() *Task {
 	for l.left == 0 {
-		if l.phase = min(l.phase+1, phases); l.phase == phases {
+		l.phase = min(l.phase+1, phases)
+		if l.phase == phases {
 			return nil
 		}
 		l.left = l.queues[l.phase].len()
@@ -140,7 +143,7 @@ func (l *Loop) beginTask(r *runner, t *Task) {
 	t.state = running
 	t.runner = r
 	r.task = t
-	r.since = time.Now()
+	r.since = monotonic.Now()
 	l.armWatchdog()
 
 	switch {
@@ -185,7 +188,8 @@ type queue struct {
 func (q *queue) len() int { return q.count }
 
 func (q *queue) push(t *Task) {
-	if q.count++; q.count == 1 {
+	q.count++
+	if q.count == 1 {
 		q.first = t
 	} else {
 		q.last.next = t
@@ -197,7 +201,8 @@ func (q *queue) pop() *Task {
 	t := q.first
 	q.first = t.next
 	t.next = nil
-	if q.count--; q.count == 0 {
+	q.count--
+	if q.count == 0 {
 		q.last = nil
 	}
 	return t

@@ -10,6 +10,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 )
 
 // A runner can wait for events in two ways.
@@ -91,7 +93,7 @@ func (p *systemPoller) close() {
 
 // poll appends the events to ready. Even with wait, there may be none. One runner at a time may call it.
 func (p *systemPoller) poll(ready []event, wait bool) []event {
-	now := time.Now()
+	now := monotonic.Now()
 	if p.streak == busyStreak && now.Sub(p.yieldedAt) > yieldInterval {
 		p.yieldedAt = now
 		runtime.Gosched()
@@ -143,7 +145,7 @@ func (p *systemPoller) park(ready []event, began time.Time) []event {
 		return len(ready) > 0
 	})
 
-	if time.Since(began) < shortWait {
+	if monotonic.Since(began) < shortWait {
 		p.streak = min(p.streak+1, busyStreak)
 	} else {
 		p.streak = 0

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 )
 
 const (
@@ -48,7 +50,7 @@ func (l *Loop) armWatchdog() {
 	switch {
 	case w.armed:
 	case w.timer == nil:
-		w.timer = time.AfterFunc(checkInterval, l.check)
+		w.timer = time.AfterFunc(checkInterval, l.check) //nolint:forbidigo // the simulator uses no Loop
 		w.unreported = map[*runner]int{}
 		w.blocked = map[string]int64{}
 		w.stalls = map[string]int64{}
@@ -73,14 +75,15 @@ func (l *Loop) detachStalled() (hung []string) {
 	w := &l.watchdog
 
 	for r := range w.unreported {
-		if w.unreported[r]++; w.unreported[r] == hungChecks {
+		w.unreported[r]++
+		if w.unreported[r] == hungChecks {
 			hung = append(hung, r.task.name)
 			delete(w.unreported, r)
 		}
 	}
 
 	for _, r := range slices.Clone(l.active) {
-		if r.task != nil && time.Since(r.since) >= stallTime {
+		if r.task != nil && monotonic.Since(r.since) >= stallTime {
 			w.stalls[r.task.name]++
 			w.blocked[r.task.name]++
 			w.unreported[r] = 0
