@@ -50,7 +50,7 @@ var reactions = []reaction{
 	{client: "kafkajs", options: "keep-producer", alone: true, overtaken: true, unordered: true},
 	{client: "platformatic", options: "together"},
 	{client: "platformatic", alone: true, overtaken: true},
-	{client: "kcat"},
+	{client: "kcat", options: "together"},
 }
 
 func reactingClients() (names []string) {

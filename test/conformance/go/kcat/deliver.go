@@ -2,6 +2,7 @@ package main
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/oncemq/oncemq/test/conformance/go/dialogue"
@@ -20,6 +21,10 @@ func deliver(args []string) (acknowledged []string, err error) {
 		cmd := command("-P", "-t", d.Topic, "-K", ":", "-X", "enable.idempotence=true")
 		if d.Has("idempotency-key") {
 			cmd.Args = append(cmd.Args, "-H", dialogue.KeyHeader+"="+some[0])
+		}
+		if d.Has("together") {
+			// The exit status describes all records only if they are one batch, however slowly kcat reads them.
+			cmd.Args = append(cmd.Args, "-X", "linger.ms=60000", "-X", "batch.num.messages="+strconv.Itoa(len(some)))
 		}
 		var lines strings.Builder
 		for _, id := range some {
