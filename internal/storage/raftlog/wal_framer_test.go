@@ -144,6 +144,7 @@ func TestFramesOfASlowDiskAreNotSubmittedOnTheLoop(t *testing.T) {
 				return
 			}
 			time.Sleep(20 * time.Millisecond)
+			synctest.Wait()
 		}
 		t.Error("the loop still submits after 20 slow frames")
 		must(t, n.stop())
