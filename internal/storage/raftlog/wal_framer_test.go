@@ -137,13 +137,15 @@ func TestFramesOfASlowDiskAreNotSubmittedOnTheLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSubmittingNode(t)
 		for range 20 {
-			before := n.submitted.Load()
-			n.outcomes <- func(f vfs.File, w vfs.SyncedWrite) { time.Sleep(10 * time.Millisecond); completeWrite(f, w) }
-			if n.appendOne() && n.submitted.Load() == before {
+			resume := make(chan struct{})
+			n.outcomes <- func(f vfs.File, w vfs.SyncedWrite) { <-resume; completeWrite(f, w) }
+			if n.appendOne() { // only a flusher's write is not held up
 				must(t, n.stop())
 				return
 			}
-			time.Sleep(20 * time.Millisecond)
+
+			time.Sleep(10 * time.Millisecond)
+			close(resume)
 			synctest.Wait()
 		}
 		t.Error("the loop still submits after 20 slow frames")
