@@ -11,6 +11,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/cryptotest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
@@ -48,8 +49,13 @@ type timer struct {
 	do func()
 }
 
-// New returns a cluster that expects three founders and has no nodes yet.
+// heartbeatInterval is the time between a leader's heartbeats.
+const heartbeatInterval = 200 * time.Millisecond
+
+// New returns a cluster that expects three founders and has no nodes yet. The seed also decides
+// Raft's election timeouts, so t must not be a parallel test.
 func New(t *testing.T, seed uint64) *Cluster {
+	cryptotest.SetGlobalRandom(t, seed)
 	return &Cluster{
 		T:            t,
 		Rand:         rand.New(rand.NewPCG(seed, 6)),
@@ -184,6 +190,10 @@ func (c *Cluster) Converge(store func(leader int) error) {
 		}
 		c.Advance(time.Second)
 	}
+
+	// A leader that waits for the response to a lost heartbeat can commit entries all the same, and
+	// asks again only with its next heartbeat.
+	c.Advance(heartbeatInterval)
 
 	c.Until("all replicas to catch up", func() bool {
 		applied := c.nodes[0].Log.AppliedIndex()
