@@ -11,7 +11,7 @@ MODULES := . test/conformance/go
 CONCURRENT := ./producer $(addprefix ./internal/,base/loglimit base/memlimit base/workqueue \
 	checklist/collect cluster/... consumergroup/coordinator consumergroup/sharecalls coordination httplimit httpserver/... mirror \
 	replication/catchup replication/partition replication/raftgroup security/audit security/oauth server/... \
-	storage/offlinelog storage/raftlog sys/aio sys/eventloop sys/rawsock tools/localcluster transaction/txncalls transaction/txncoord)
+	storage/offlinelog storage/raftlog tools/localcluster transaction/txncalls transaction/txncoord)
 
 # golangci-lint runs all analyzers of go vet, so the tests need not repeat a part of it for each set of flags.
 GO_TEST = go test -vet=off

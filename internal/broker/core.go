@@ -30,7 +30,6 @@ import (
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
-	"github.com/oncemq/oncemq/internal/sys/eventloop"
 	"github.com/oncemq/oncemq/internal/transaction/txncalls"
 	"github.com/oncemq/oncemq/internal/transaction/txncoord"
 )
@@ -103,9 +102,6 @@ type Core struct {
 // Clients are not served before Serve. The caller must call Close.
 func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) {
 	env.Logger = loglimit.Bound(env.Logger)
-	env.Loop = &eventloop.Loop{Hung: func(task string) {
-		env.Logger.Warn("task of the event loop has been blocked for a second; the others go on", "task", task)
-	}}
 	if err := cfg.resolveSettings(); err != nil {
 		return nil, err
 	}
@@ -155,7 +151,6 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	serverConfig := cfg.serverConfig(n, env.Random)
 	serverConfig.Decompressors = decompressors
 	serverConfig.Panics = env.Panics
-	serverConfig.Loop = env.Loop
 	serverConfig.ShareMembers = members
 	members.SetPeers(c.reservingPeers)
 	served := serverNode{Node: n, Admin: c.Admin, Service: c.Calls, shares: shares, dir: dir}

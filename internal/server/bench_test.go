@@ -99,6 +99,10 @@ func benchmarkRequest(b *testing.B, req kmsg.Request, partition *instantPartitio
 		}
 	}
 	c.awaitProduces()
+	if c.queue != nil {
+		close(c.queue)
+		<-c.written
+	}
 }
 
 func BenchmarkProduce(b *testing.B) {

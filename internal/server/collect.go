@@ -43,12 +43,6 @@ func (s *Server) Collect(to chan<- prometheus.Metric) {
 	sink.Counter("oncemq_fetch_session_evictions_total", float64(evicted), "Fetch sessions evicted because the session cache was full.")
 	sink.Gauge("oncemq_share_sessions", float64(s.shares.Sessions()), "Open share sessions.")
 
-	var stalls int64
-	for _, ofTask := range s.Config.Loop.Stalls() {
-		stalls += ofTask
-	}
-	sink.Counter("oncemq_event_loop_stalls_total", float64(stalls), "Times that a task has held the event loop for so long that another goroutine took over.")
-
 	for _, b := range namedBudgets(&s.Budgets) {
 		sink.Put(memoryReserved, float64(b.budget.Reserved()), b.name)
 		sink.Put(memoryLimit, float64(b.budget.Limit()), b.name)

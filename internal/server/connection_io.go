@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"io/fs"
+	"net"
 	"syscall"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
@@ -11,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
 // readFrame reads the rest of a Produce request after its head. The whole buffer is allocated only
@@ -104,14 +106,17 @@ func (c *connection) skipFrame(size int) error {
 }
 
 // canSplice reports whether the connection is TCP, as sendfile requires.
-func (c *connection) canSplice() bool { return c.nc.Raw() != nil }
+func (c *connection) canSplice() bool {
+	_, ok := c.nc.(*net.TCPConn)
+	return ok
+}
 
 // sendSpliced writes a response with its splices, which must be sorted by position.
 func (c *connection) sendSpliced(b []byte, splices []request.Splice) error {
 	sent := 0
 	for _, s := range splices {
-		if c.tls == nil {
-			sent += c.nc.TryWriteMore(b[sent:s.At]) // saves a packet, and the client a wake-up
+		if socket, plaintext := c.socket.(*rawsock.Writer); plaintext {
+			sent += socket.TryWriteMore(b[sent:s.At]) // saves a packet, and the client a wake-up
 		}
 		if err := c.send(b[sent:s.At]); err != nil {
 			return err
@@ -168,15 +173,20 @@ func (c *connection) sendRange(batches seglog.Range, spare []byte) error {
 // sendFile sends batches from a segment file on a plaintext connection. It does not hold the file while
 // it waits for the client, so a slow client never blocks closing or deleting a segment.
 func (c *connection) sendFile(batches seglog.Range) error {
+	raw, err := c.nc.(*net.TCPConn).SyscallConn()
+	if err != nil {
+		return quiet(err)
+	}
+
 	c.activity.writingSince.Store(c.ticks.Load())
 	defer c.activity.writingSince.Store(0)
 
-	// When the function returns false, Write waits until the socket has room and calls it
+	// When the function returns false, raw.Write waits until the socket has room and calls it
 	// again.
 	var failed error
 	sent := 0
 	reported := 0 // the value of sent when the reaper last heard of progress
-	err := c.nc.Raw().Write(func(socket uintptr) (done bool) {
+	err = raw.Write(func(socket uintptr) (done bool) {
 		for sent < batches.Length {
 			var n int
 			n, failed = batches.Send(socket, sent)

@@ -7,14 +7,12 @@
 // pending connection reaches no handler but ApiVersions, and has its own limits: it takes nothing
 // from max.connections or the memory budgets. Package sasl has the mechanisms.
 //
-// Each connection has a reader that executes requests in arrival order. Only produce requests are
-// pipelined: their batches enter the partitions' mailboxes in that order, and a writer sends the
-// responses in the same order. From its first produce request on, a connection's reader and writer are
-// tasks of the node's event loop. The reader leaves that loop before all that may wait or take long
-// (connection.leaveLoop), such as decompression and any request other than Produce.
+// Each connection has a reader goroutine that executes requests in arrival order. Only produce
+// requests are pipelined: their batches enter the partitions' mailboxes in that order, and a writer
+// goroutine sends the responses in the same order.
 //
 //	socket → frame → wire.ParseProduce → batch.CheckProduce → claim, Submit  (reader)
-//	                                                   Done ← partition's loop
+//	                                                   Done ← partition's goroutine
 //	socket ← wire.ProduceEncoder ← one result per partition                  (writer)
 //
 // Any other request starts once all earlier responses are written. The reader executes it and
@@ -65,7 +63,7 @@
 //     request that waits for a Raft group or for an allowance ends at its deadline or with its
 //     connection, and within seconds if others wait for its memory. It then releases all that it
 //     holds.
-//  10. A panic in a reader ends only its connection, which releases all that it holds
+//  10. A panic on a reader goroutine ends only its connection, which releases all that it holds
 //     (Config.Panics). The exceptions are a failed invariant, the submission of batches and the
 //     handlers that change state (route).
 //

@@ -54,5 +54,3 @@ func ReservedBytes(s *Server) (bytes int64) {
 func SetQuotaClock(s *Server, now func() time.Time) {
 	s.throttling.limiter = quota.NewLimiter(func() *quota.Set { return s.Node.Topics().Quotas() }, now)
 }
-
-func (s *Server) MutedConnections() int64 { return s.throttling.muted.Load() }

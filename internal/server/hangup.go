@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/oncemq/oncemq/internal/server/request"
-	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
 // callWatch ends the waits of a request whose client has hung up, or that keeps other requests
@@ -93,9 +92,6 @@ func (c *connection) HungUp() bool { return hungUp(c.nc) }
 // hungUp reports whether the client has closed or reset the connection, even if unread requests
 // precede the close. It does not block.
 func hungUp(nc net.Conn) bool {
-	if socket, ok := nc.(*rawsock.Conn); ok && socket.Raw() != nil {
-		return socketHungUp(socket.Raw())
-	}
 	if wrapper, ok := nc.(interface{ NetConn() net.Conn }); ok {
 		return hungUp(wrapper.NetConn())
 	}
@@ -105,12 +101,11 @@ func hungUp(nc net.Conn) bool {
 		return nc.SetWriteDeadline(time.Time{}) != nil
 	}
 	raw, err := socket.SyscallConn()
-	return err == nil && socketHungUp(raw)
-}
-
-func socketHungUp(raw syscall.RawConn) bool {
+	if err != nil {
+		return false
+	}
 	var events int16
-	err := raw.Control(func(fd uintptr) {
+	err = raw.Control(func(fd uintptr) {
 		fds := []unix.PollFd{{Fd: int32(fd), Events: pollHangUp}}
 		if n, err := unix.Poll(fds, 0); err == nil && n > 0 {
 			events = fds[0].Revents

@@ -39,8 +39,6 @@ func (c *connection) readLoginFrame(length, size int) ([]byte, error) {
 			return nil, err
 		}
 	}
-
-	c.leaveLoop() // a client that re-authenticates may be a producer
 	return frame, nil
 }
 

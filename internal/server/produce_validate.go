@@ -306,10 +306,6 @@ func (k *produceCheck) checkRecords(
 	p *producedPartition, topic *metadata.Topic, replica request.Partition, status *partition.Status,
 	records []byte, header batch.Header,
 ) {
-	if header.Codec() != 0 {
-		k.owners.c.leaveLoop()
-	}
-
 	// The same pass over the records computes the fingerprints, if the topic has idempotency keys.
 	scheme := status.KeyScheme
 	if scheme != nil {

@@ -101,7 +101,6 @@ func (k *ownerCheck) foreign(block uint32) bool {
 func (k *ownerCheck) confirm() bool {
 	if !k.refreshed {
 		k.refreshed = true
-		k.c.leaveLoop()
 		k.confirmed = k.c.server.Node.Refresh(k.c.ctx) == nil
 		k.view = k.c.server.Node.Topics()
 	}

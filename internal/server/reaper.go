@@ -61,7 +61,7 @@ func (a *connActivity) responded(n int, now int64) {
 }
 
 // isIdle reports whether the connection has been idle for more than ticks. Once it returns true,
-// the reader starts no further request.
+// the reader goroutine starts no further request.
 func (a *connActivity) isIdle(now, ticks int64) bool {
 	since := a.idleSince.Load()
 	return since > 0 && now-since > ticks && a.inFlight.Load() == 0 && now-a.throttledUntil.Load() > ticks &&

@@ -103,7 +103,6 @@ func (c *connection) mute(awaited bool) error {
 		return nil
 	}
 
-	c.leaveLoop()
 	t := &c.server.throttling
 	start := c.server.Now()
 	c.mutes++
@@ -200,7 +199,7 @@ func (c *produceCall) chargeProducers() {
 }
 
 // mutedSequenceGaps keeps a quota from turning a temporary sequence gap into a fatal error. It
-// belongs to the writer.
+// belongs to the writer goroutine.
 //
 // Suppose that a producer has batches 1 and 2 in flight, and that batch 1 gets a retriable error.
 // For some seconds the partition would give batch 2 a retriable error too. But if a quota mutes the

@@ -112,7 +112,7 @@ func (c *connection) wrongTransport(err error) error {
 // linger ends the sending side and discards what the client has sent. Closing with unread data
 // would reset the connection, and the client would report that in place of the alert.
 func (c *connection) linger() {
-	if tcp, ok := c.nc.Conn.(*net.TCPConn); ok && tcp.CloseWrite() == nil {
+	if tcp, ok := c.nc.(*net.TCPConn); ok && tcp.CloseWrite() == nil {
 		defer time.AfterFunc(lingerTimeout, func() { tcp.Close() }).Stop()
 		_, _ = io.CopyN(io.Discard, tcp, lingerBytes)
 	}
@@ -125,8 +125,8 @@ type tlsConn struct {
 	socket tlsSocket
 }
 
-func newTLSConn(nc *rawsock.Conn, config *tls.Config) *tlsConn {
-	t := &tlsConn{socket: tlsSocket{Conn: nc}}
+func newTLSConn(nc net.Conn, config *tls.Config) *tlsConn {
+	t := &tlsConn{socket: tlsSocket{Conn: nc, in: rawsock.NewReader(nc), out: rawsock.NewWriter(nc)}}
 	t.Conn = tls.Server(&t.socket, config)
 	return t
 }
@@ -166,24 +166,26 @@ func (t *tlsConn) notifyClose() {
 
 // tlsSocket is the socket as package tls sees it.
 type tlsSocket struct {
-	*rawsock.Conn
+	net.Conn
+	in       *rawsock.Reader
 	received int // bytes before admitted was set
 	admitted bool
 
 	// mu orders the writes of responses and those of a read, which answers key updates.
 	mu       sync.Mutex
+	out      *rawsock.Writer
 	buffered []byte // not nil between bufferWrites and flush
 	closing  bool   // writes must not wait
 }
 
 func (s *tlsSocket) Read(b []byte) (int, error) {
 	if s.admitted {
-		return s.Conn.Read(b)
+		return s.in.Read(b)
 	}
 	if s.received == tlsLoginBytes {
 		return 0, errTLSLoginTooLarge
 	}
-	n, err := s.Conn.Read(b[:min(len(b), tlsLoginBytes-s.received)])
+	n, err := s.in.Read(b[:min(len(b), tlsLoginBytes-s.received)])
 	s.received += n
 	return n, err
 }
@@ -215,7 +217,7 @@ func (s *tlsSocket) flush() error {
 
 func (s *tlsSocket) writeThrough(b []byte) (int, error) {
 	if s.closing {
-		return s.TryWrite(b), net.ErrClosed
+		return s.out.TryWrite(b), net.ErrClosed
 	}
-	return s.Conn.Write(b)
+	return s.out.Write(b)
 }

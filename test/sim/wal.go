@@ -14,8 +14,8 @@ var acknowledgedOutOfOrder = []edit{
 
 var walBugs = []replicaBug{
 	{"wal: frames are not fsynced", walDir + "files.go", []edit{
-		{"return vfs.WriteSynced(w.file, w.encode(slot, records), slot.Position)",
-			"_, err := w.file.WriteAt(w.encode(slot, records), slot.Position)\nreturn err"},
+		{"return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot, records), slot.Position)",
+			"_, err := w.file.WriteAt(appendFrame(w.buf[:0], w.salt, slot, records), slot.Position)\nreturn err"},
 	}, 100},
 	{"wal: a file is reused before its checkpoint", walDir + "ring.go", []edit{
 		{"if !r.isFree(file) {", "if !r.isFree(file) && (r.newest[file]+1 >= r.next.Sequence || file == r.erasing) {"},

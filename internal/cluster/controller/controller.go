@@ -45,7 +45,7 @@ type outcome struct {
 	err    error
 }
 
-// Listener receives metadata changes on the loop, before a View shows them and before
+// Listener receives metadata changes on the loop goroutine, before a View shows them and before
 // their proposer gets its result. Its functions must not block.
 type Listener struct {
 	// Topic is called for each created or changed topic, also if only a placement has changed, and
@@ -190,8 +190,8 @@ func (p *Proposal) Wait(ctx context.Context) (metadata.Result, error) {
 	}
 }
 
-// ScheduleMaintenance runs raftgroup.TaskRetrySnapshots and raftgroup.TaskErase soon on the
-// loop and ignores other tasks. It does not block.
+// ScheduleMaintenance runs raftgroup.TaskRetrySnapshots and raftgroup.TaskErase soon on the loop
+// goroutine and ignores other tasks. It does not block.
 func (m *Controller) ScheduleMaintenance(tasks raftgroup.MaintenanceTask) {
 	m.tasks.Add(tasks, func() bool { return m.loop.Post(m.runMaintenance) })
 }

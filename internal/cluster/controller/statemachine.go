@@ -18,7 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
-// stateMachine is the metadata group's raftgroup.StateMachine. The loop owns it.
+// stateMachine is the metadata group's raftgroup.StateMachine. The loop goroutine owns it.
 type stateMachine struct {
 	raft      *raftgroup.Core
 	state     *metadata.State

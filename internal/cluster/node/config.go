@@ -16,7 +16,6 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
-	"github.com/oncemq/oncemq/internal/sys/eventloop"
 )
 
 // Env holds a node's external dependencies.
@@ -35,8 +34,6 @@ type Env struct {
 	Fatal func(error)
 	// Panics contains the panics of handshakes and requests. With nil, each ends the process.
 	Panics *panics.Guard
-	// Loop runs the write path. nil means a new one.
-	Loop *eventloop.Loop
 }
 
 // Config is a node's static configuration. Fields without a stated default are required.

@@ -103,7 +103,6 @@ func (n *Node) transportConfig(saved datadir.PeersRecord) transport.Config {
 		Seeds:           n.seeds(),
 		RequireProtocol: uint16(n.dir.Identity.Version()),
 		Dial:            n.cfg.PeerTLS.Dialer(n.env.Dial),
-		Loop:            n.env.Loop,
 		Logger:          n.events.Logger,
 		GroupAttrs:      n.groupAttrs,
 		Handler:         n.newPeerHandler(),

@@ -87,7 +87,7 @@ func (n *Node) openPartition(o localreplicas.Opening) (*partition.Replica, error
 func (n *Node) startReplica(o localreplicas.Opening, identity seglog.Identity, log *raftlog.Log) (*partition.Replica, error) {
 	id := o.Slot.ID()
 
-	// The replica's loop must not wait for the logger, so it logs through n.events.
+	// The replica's goroutine must not wait for the logger, so it logs through n.events.
 	events := n.events.With("topic", o.Topic.Name, "partition", id.Partition)
 	leaderLog := n.events.Leaders.Track(identity.Group, o.Slot.Placement, events, func() bool {
 		r, ok := n.Partition(id.Topic, id.Partition)
@@ -105,7 +105,6 @@ func (n *Node) startReplica(o localreplicas.Opening, identity seglog.Identity, l
 	}
 
 	cfg := n.replicaConfig(log, o.Replica, o.Slot.Placement(), events)
-	cfg.EventLoop = n.env.Loop
 	cfg.Scheduler = &n.members.Scheduler
 	cfg.Throttle = n.moves.throttle.For(id)
 	guard := &moves.CopyGuard{

@@ -21,7 +21,6 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
-	"github.com/oncemq/oncemq/internal/sys/eventloop"
 )
 
 // Open starts a node on cfg.Dir, creating the directory if necessary. It returns when every
@@ -65,7 +64,6 @@ func newNode(env Env, cfg Config) *Node {
 		env.FS = vfs.LimitOpenFiles(env.FS, cfg.OpenFiles)
 	}
 
-	env.Loop = cmp.Or(env.Loop, new(eventloop.Loop))
 	cfg.PartitionsMax = cmp.Or(cfg.PartitionsMax, cfg.Settings.PartitionsPerNode)
 	if cfg.Calls == nil {
 		cfg.Calls = leadercall.NewHub()

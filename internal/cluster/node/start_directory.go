@@ -309,7 +309,6 @@ func (n *Node) replayWAL() error {
 func (n *Node) enableWAL() error {
 	cfg := raftlog.WALConfig{
 		Bytes:   n.cfg.Settings.WALBytes,
-		Loop:    n.env.Loop,
 		MayGrow: n.space.Spare,
 		Memory:  n.cfg.Memory,
 		Now:     monotonic.Now,

@@ -15,7 +15,7 @@ import (
 // never overtakes an ordinary one.
 func TestBulkMessagesYieldToOrdinaryOnes(t *testing.T) {
 	const early, late, bulk = 1, 2, 3
-	q := newQueue(4*mib, func() {})
+	q := newQueue(4 * mib)
 	push := func(group raftid.Group) {
 		t.Helper()
 		for range 2 {
@@ -48,7 +48,7 @@ func TestBulkMessagesYieldToOrdinaryOnes(t *testing.T) {
 // The metadata group's appends overtake a full queue, in order. Bulk messages still wait for all
 // earlier appends.
 func TestMetadataAppendsOvertakeFullQueue(t *testing.T) {
-	q := newQueue(2*mib, func() {})
+	q := newQueue(2 * mib)
 	appendOf := func(group raftid.Group, index uint64) item {
 		return item{group: group, message: &pb.Message{Type: pb.MsgApp.Enum(), Index: &index}, size: mib}
 	}
@@ -68,7 +68,7 @@ func TestMetadataAppendsOvertakeFullQueue(t *testing.T) {
 	if want := []uint64{1, 2, 3, 4, 5}; !slices.Equal(order, want) {
 		t.Errorf("order = %v, want %v", order, want)
 	}
-	if q.push(appendOf(metadataGroup, 6)); q.empty() {
+	if q.push(appendOf(metadataGroup, 6)); q.idle() {
 		t.Error("the queue is idle with a metadata append, so a direct write could overtake it")
 	}
 }
@@ -102,7 +102,7 @@ func testAppend(group raftid.Group, index uint64, size int) item {
 // A small append gets into the next write, even if other Raft groups have filled the queue.
 func TestSmallAppendsOvertakeFullQueue(t *testing.T) {
 	const bulk, payments = 1, 2
-	q := newQueue(4*mib, func() {})
+	q := newQueue(4 * mib)
 	q.push(testAppend(payments, 1, mib))
 	for q.push(testAppend(bulk, 0, mib)) == queued {
 	}
@@ -116,8 +116,8 @@ func TestSmallAppendsOvertakeFullQueue(t *testing.T) {
 		t.Errorf("next write = %v, want the small append and then a large one", batch)
 	}
 
-	q = newQueue(4*mib, func() {})
-	if q.push(testAppend(payments, 1, kib)); q.empty() {
+	q = newQueue(4 * mib)
+	if q.push(testAppend(payments, 1, kib)); q.idle() {
 		t.Error("the queue is idle with a small append, so a direct write could overtake it")
 	}
 }
@@ -127,7 +127,7 @@ func TestSmallAppendsOvertakeFullQueue(t *testing.T) {
 func TestAppendsOfOneGroupStayInOrder(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		q := newQueue(1<<30, func() {})
+		q := newQueue(1 << 30)
 		live := map[raftid.Group][]uint64{} // queued appends, except for bulk ones
 		isBulk := map[uint64]bool{}
 
@@ -167,7 +167,7 @@ func TestAppendsOfOneGroupStayInOrder(t *testing.T) {
 			}
 		}
 
-		for !q.empty() {
+		for !q.idle() {
 			take()
 		}
 		for group, left := range live {

@@ -80,7 +80,7 @@ func TestCalls(t *testing.T) {
 
 // A queue accepts what fits, accepts a large item while half empty, and returns limited batches.
 func TestQueueLimits(t *testing.T) {
-	q := newQueue(10*kib, func() {})
+	q := newQueue(10 * kib)
 	if v := q.push(item{size: 20 * kib}); v != queued {
 		t.Errorf("push of a large item = %d, want queued", v)
 	}
@@ -98,7 +98,7 @@ func TestQueueLimits(t *testing.T) {
 			t.Errorf("push of %d bytes with %d queued: unexpected result %d", step.size, q.bytes, v)
 		}
 	}
-	q = newQueue(10*mib, func() {})
+	q = newQueue(10 * mib)
 	for q.push(item{size: 300 * kib}) == queued {
 	}
 	for q.bytes > 0 {

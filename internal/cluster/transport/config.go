@@ -10,7 +10,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/raftid"
-	"github.com/oncemq/oncemq/internal/sys/eventloop"
 )
 
 // NodeID identifies a node. It is the upper half of the node's replica IDs. 0 means none.
@@ -51,9 +50,6 @@ type Config struct {
 	// verdict of package identityrules. The transport then sends and receives nothing, and calls no
 	// Down.
 	Expelled func(error)
-	// Loop runs the writers of all connections, and the readers of the accepted ones. nil means a
-	// new one.
-	Loop *eventloop.Loop
 	// Memory sizes the send queues.
 	Memory memlimit.Plan
 	// Dial opens a connection; nil means TCP. The context carries the timeout.
@@ -69,8 +65,8 @@ type Config struct {
 }
 
 // Handler receives messages from peers and reports about sent ones. Its methods are called
-// concurrently. Only Call may block, because the other methods may run on the event loop. None may close
-// the Transport, and none is called after Transport.Close returns.
+// concurrently. Only Call may block, and none may close the Transport. No method is called after
+// Transport.Close returns.
 type Handler interface {
 	// Message delivers a Raft message. Its entries' data alias a buffer that the transport does not
 	// reuse.

@@ -124,7 +124,7 @@ func (p *peer) dial(ch channel, address string) (*connection, error) {
 // handshake runs the dialer's side of the handshake.
 func (p *peer) handshake(nc net.Conn, ch channel) (*connection, error) {
 	began := p.moment()
-	in := newFrameReader(rawsock.New(nc), readAhead)
+	in := newFrameReader(rawsock.NewReader(nc), readAhead)
 	a, err := p.t.greet(nc, in, ch, p.id)
 	if err != nil {
 		return nil, err

@@ -60,9 +60,8 @@
 // (queue.go). The connection's writer takes up to 1 MiB, encodes the heads into one buffer,
 // coalesces heartbeats into one frame, adds one chunk of any snapshot in flight, and issues one
 // writev (outbox.go). The peer's reader verifies and decodes each frame and calls Handler.Message
-// with entries that alias the frame's buffer (inbox.go). The writers, and the readers of
-// accepted connections, are tasks of the node's event loop. So all that the Raft groups send to a peer
-// in one pass shares a write.
+// with entries that alias the frame's buffer (inbox.go). A small message for an idle connection
+// skips the queue and the writer (see writeDirectly).
 //
 // Failure detection: a killed process's connections close within milliseconds. A frozen or
 // partitioned one is detected by pings every 200 ms: after 3 s of silence on a control connection,

@@ -141,13 +141,12 @@ func TestHeartbeatsShareAFrame(t *testing.T) {
 	here, there := net.Pipe()
 	defer there.Close()
 	c := newConnection(newPeer(&Transport{ticks: new(testTicks), ctx: t.Context()}, Peer{ID: 2}), here, newFrameReader(here, kib), control, true, remote{process: 1}, moment{})
-	c.queue.signal = func() {} // the test ends the pass itself
 	for g := range raftid.Group(1000) {
 		m := testMessage(pb.MsgHeartbeat, 1, 2, 0)
 		c.queue.push(item{group: g, message: m, size: itemBytes})
 	}
 	go func() {
-		c.write()
+		c.flush()
 		here.Close()
 	}()
 	in := newFrameReader(there, kib)

@@ -15,7 +15,6 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/oncemq/oncemq/internal/base/raftid"
-	"github.com/oncemq/oncemq/internal/sys/rawsock"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
@@ -161,7 +160,6 @@ func (l *listener) Accept() (net.Conn, error) {
 		nc = &pipeEnd{nc, l.w, l.node}
 	}
 	if err == nil {
-		nc = rawsock.New(nc) // only this closes the socket once it has moved to the event loop
 		l.w.note(l.node, nc)
 	}
 	return nc, err

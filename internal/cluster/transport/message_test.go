@@ -211,7 +211,7 @@ func FuzzFrames(f *testing.F) {
 		}
 		transport := &Transport{config: Config{Self: 2, Handler: nopHandler{}}, log: newLimitedLog(discard, new(testTicks))}
 		transport.ctx, transport.ticks = t.Context(), new(testTicks)
-		c := &connection{p: newPeer(transport, Peer{ID: 1}), queue: newQueue(mib, func() {})}
+		c := &connection{p: newPeer(transport, Peer{ID: 1}), queue: newQueue(mib)}
 		if kind(k) == kindCall { // starts goroutines; its head is three fields
 			return
 		}

@@ -122,7 +122,7 @@ func TestInvalidChunksCloseConnection(t *testing.T) {
 		"no snapshot": {{kindSnapshot, append(make([]byte, 8), appendMessage(nil, 1, testMessage(pb.MsgVote, 1, 2, 3))...), nil}},
 	} {
 		handler := newRecorder()
-		c := &connection{p: &peer{t: &Transport{config: Config{Self: 2, Handler: handler}}, id: 1}, queue: newQueue(mib, func() {})}
+		c := &connection{p: &peer{t: &Transport{config: Config{Self: 2, Handler: handler}}, id: 1}, queue: newQueue(mib)}
 		var err error
 		for i, f := range frames {
 			if err = c.receive(f); err != nil && i < len(frames)-1 {

@@ -140,7 +140,7 @@ func (p *peer) dialStream(ctx context.Context, slot streamSlot, head []byte) (ne
 	}
 
 	free := context.AfterFunc(ctx, func() { nc.Close() })
-	in := newFrameReader(rawsock.New(nc), kib)
+	in := newFrameReader(rawsock.NewReader(nc), kib)
 	err = p.greetStream(nc, in, slot.process, head)
 	interrupted := !free()
 	if interrupted && err == nil {

@@ -155,9 +155,8 @@ func (s *TLS) Dialer(dial DialFunc) DialFunc {
 // error. In TLS 1.3 the client finishes before the server has checked its certificate, so the
 // acceptor confirms with the magic.
 func (s *TLS) connect(nc net.Conn) (*tlsConn, error) {
-	socket := rawsock.New(nc)
-	received := &meteredReader{Reader: socket}
-	c := newTLSConn(s, socket, bufio.NewReaderSize(received, readAhead), tls.Client)
+	received := &meteredReader{Reader: rawsock.NewReader(nc)}
+	c := newTLSConn(s, nc, bufio.NewReaderSize(received, readAhead), tls.Client)
 	err := c.tls.Handshake()
 	if err == nil {
 		_, err = io.ReadFull(c, make([]byte, len(magic)))
@@ -177,7 +176,7 @@ func closedByPeer(err error) bool {
 }
 
 // accept runs the acceptor's side of the TLS handshake. in reads nc, and has its first bytes.
-func (s *TLS) accept(nc *rawsock.Conn, in *bufio.Reader) (*tlsConn, error) {
+func (s *TLS) accept(nc net.Conn, in *bufio.Reader) (*tlsConn, error) {
 	if s == nil {
 		return nil, errUnexpectedTLS
 	}

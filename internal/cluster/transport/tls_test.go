@@ -2,6 +2,7 @@ package transport
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -16,7 +17,6 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/security/clustersecret"
-	"github.com/oncemq/oncemq/internal/sys/rawsock"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
@@ -46,7 +46,7 @@ func keysOf(digits string) *clustersecret.Keys {
 func handshakeTLS(t *testing.T, secure *TLS, local, far net.Conn) (dialed, accepted net.Conn) {
 	var acceptErr error
 	var accepting sync.WaitGroup
-	accepting.Go(func() { accepted, acceptErr = secure.accept(rawsock.New(far), bufio.NewReader(far)) })
+	accepting.Go(func() { accepted, acceptErr = secure.accept(far, bufio.NewReader(far)) })
 	dialed, err := secure.connect(local)
 	if accepting.Wait(); err != nil || acceptErr != nil {
 		t.Fatal(err, acceptErr)
@@ -59,11 +59,39 @@ func TestOverTLS(t *testing.T) {
 	t.Setenv(useTLS, "1")
 	t.Run("all messages", TestMessagesOfAllTypesArrive)
 	t.Run("order", TestOrderOnEachConnection)
-	t.Run("full socket", TestFullSocketStopsOnlyItsOwnWriter)
+	t.Run("direct writes", TestDirectWritesNeverWaitAndKeepTheOrder)
 	t.Run("killed process", TestKilledProcess)
 	t.Run("frozen peer", TestFrozenPeerIsDown)
 	t.Run("stalled peer", TestStalledPeer)
 	t.Run("slow connection", TestSlowDataConnectionIsKept)
+}
+
+// The writer sends the rest of a direct write even if no other message follows.
+func TestWriterFinishesDirectTLSWrite(t *testing.T) {
+	t.Setenv(useTLS, "1")
+	w := newTestNetwork(false)
+	a, b := w.newNode(t, 1, "127.0.0.1:0"), w.newNode(t, 2, "127.0.0.1:0")
+	until := make(chan struct{})
+	resume := sync.OnceFunc(func() { close(until) })
+	defer resume()
+	b.config.Handler = &blocked{b.recorder, until}
+	introduce(a, b)
+	a.await(t, "up")
+	c, sent := a.transport.peer(2).out[data].Load(), uint64(0)
+	for full := false; !full; {
+		sent++
+		c.outbox.mu.Lock()
+		c.outbox.begin()
+		c.outbox.item(new(messageItem(1, appOf(1, 2, sent, make([]byte, 30_000)))))
+		c.outbox.cutPiece()
+		c.tls.tryWrite(bytes.Join(c.outbox.pieces, nil))
+		full = c.hasUnsent()
+		c.outbox.mu.Unlock()
+	}
+	c.queue.signal()
+	resume()
+	for b.await(t, "message").m.GetIndex() != sent {
+	}
 }
 
 // introduce makes two nodes each other's peers, and starts them.

@@ -18,21 +18,23 @@ const (
 	encryptBytes = 128 * kib
 )
 
-// tlsConn is a TLS connection with what the transport needs and tls.Conn lacks: one system call for
-// many records, and a Close that never waits for the peer. For that, tls.Conn writes its records to
-// memory. Only one goroutine at a time may write.
+// tlsConn is a TLS connection with what the transport needs and tls.Conn lacks: a write that never
+// waits, one system call for many records, and a Close that never waits for the peer. For that,
+// tls.Conn writes its records to memory. Only one goroutine at a time may write.
 type tlsConn struct {
-	*rawsock.Conn // the socket
-	owner         *TLS
-	tls           *tls.Conn
+	net.Conn // the socket
+	owner    *TLS
+	tls      *tls.Conn
 	// own and peer are the secrets that have signed the two certificates.
 	own, peer clustersecret.ID
 	revoked   atomic.Bool // closed by TLS.SetKeys
 	stream    atomic.Bool // carries a stream
 
-	link    recordLink
-	plain   []byte // collects small pieces for one record
-	records []byte // were last taken from link
+	link   recordLink
+	socket *rawsock.Writer
+	plain  []byte // collects small pieces for one record
+	// records were last taken from link, and unsent is their end that the socket has not taken.
+	records, unsent []byte
 }
 
 // recordLink is the connection below a tls.Conn.
@@ -69,13 +71,14 @@ func (l *recordLink) take(spare []byte) (records []byte) {
 
 // newTLSConn returns a connection before its handshake. in reads nc, and side is tls.Client or
 // tls.Server.
-func newTLSConn(owner *TLS, nc *rawsock.Conn, in *bufio.Reader, side func(net.Conn, *tls.Config) *tls.Conn) *tlsConn {
+func newTLSConn(owner *TLS, nc net.Conn, in *bufio.Reader, side func(net.Conn, *tls.Config) *tls.Conn) *tlsConn {
 	keys := owner.Keys()
 	c := &tlsConn{
-		Conn:  nc,
-		owner: owner,
-		own:   keys.Signer(),
-		link:  recordLink{Conn: nc, in: in},
+		Conn:   nc,
+		owner:  owner,
+		own:    keys.Signer(),
+		link:   recordLink{Conn: nc, in: in},
+		socket: rawsock.NewWriter(nc),
 	}
 	c.tls = side(&c.link, keys.Config(&c.peer))
 	return c
@@ -107,8 +110,23 @@ func (c *tlsConn) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// writePieces writes the pieces in full records.
+// tryWrite takes all of b or, if the connection has failed, nothing. It does not wait: what the
+// socket has no room for stays in unsent, which must be empty before.
+func (c *tlsConn) tryWrite(b []byte) int {
+	if _, err := c.tls.Write(b); err != nil {
+		return 0
+	}
+	c.records = c.link.take(c.records)
+	c.unsent = c.records[c.socket.TryWrite(c.records):]
+	return len(b)
+}
+
+// writePieces writes unsent and then the pieces, in full records.
 func (c *tlsConn) writePieces(pieces net.Buffers) error {
+	if err := c.writeUnsent(); err != nil {
+		return err
+	}
+
 	c.plain = c.plain[:0]
 	encrypted := 0
 	for _, piece := range pieces {
@@ -141,6 +159,15 @@ func (c *tlsConn) encrypt(record []byte, flush bool) error {
 		return err
 	}
 	c.records = c.link.take(c.records)
-	_, err := c.Conn.Write(c.records)
+	c.unsent = c.records
+	return c.writeUnsent()
+}
+
+func (c *tlsConn) writeUnsent() error {
+	if len(c.unsent) == 0 {
+		return nil
+	}
+	_, err := c.socket.Write(c.unsent)
+	c.unsent = nil
 	return err
 }

@@ -20,7 +20,7 @@ type host struct {
 	*Service
 	served metadata.PartitionID
 
-	// cached has the settings of groups as of view and broker. The partition's loop owns all three.
+	// cached has the settings of groups as of view and broker. The partition's goroutine owns all three.
 	view   *metadata.View
 	broker *settings.Values
 	cached map[cacheKey]share.Settings

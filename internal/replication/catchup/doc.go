@@ -1,6 +1,6 @@
 // Package catchup sends stored entries and snapshots to the followers that are far behind.
 //
-// Raft would read for them on the loop, whenever it probes and whether or not the message
+// Raft would read for them on the loop goroutine, whenever it probes and whether or not the message
 // can be sent. So package raftgroup gives it nothing for such a follower, and a Sender sends the
 // same messages itself, in rounds that a Budget grants and a background job reads. Raft sees only
 // the responses, and takes over when a round has reached the end of the log.
@@ -14,7 +14,7 @@
 // A leader also keeps obsolete segments for such followers (hold.go), and limits the rate of its
 // learners (throttle.go). A snapshot with files goes to the follower's Receiver first (files.go).
 //
-// Sender and Receiver belong to their replica's loop, and see that replica only through
+// Sender and Receiver belong to their replica's loop goroutine, and see that replica only through
 // Leader and Recipient. Their tests with whole Raft groups are in package raftgroup.
 //
 // # Invariants

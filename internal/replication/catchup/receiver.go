@@ -17,7 +17,7 @@ import (
 // downloadRetry is how long a follower asks for nothing after a failed write.
 const downloadRetry = time.Second
 
-// Receiver is a follower's side of a snapshot with files. The loop owns it.
+// Receiver is a follower's side of a snapshot with files. The loop goroutine owns it.
 type Receiver struct {
 	cfg      Config
 	replica  Recipient

@@ -12,7 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
-// task is a function that runs on the loop.
+// task is a function that runs on the loop goroutine.
 type task = func(now time.Time)
 
 // Config is what a Sender and a Receiver share with their replica.
@@ -52,7 +52,7 @@ type Position struct {
 }
 
 // Replica is what both sides need from their replica. All methods of it, of Leader and of Recipient
-// are called on the loop.
+// are called on the loop goroutine.
 type Replica interface {
 	Position() Position
 	// Send queues a message behind those of Raft.

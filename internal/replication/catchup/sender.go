@@ -32,7 +32,7 @@ const (
 	warnInterval = time.Minute
 )
 
-// Sender is a leader's side of catch-up. The loop owns it.
+// Sender is a leader's side of catch-up. The loop goroutine owns it.
 type Sender struct {
 	cfg    Config
 	leader Leader

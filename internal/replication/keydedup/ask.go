@@ -40,7 +40,7 @@ const (
 type askingLeader interface {
 	term() batch.Term
 	highWatermark() batch.Offset
-	// post runs task on the loop. It may be called on any goroutine.
+	// post runs task on the loop goroutine. It may be called on any goroutine.
 	post(task func(now time.Time))
 	// DecideQueued goes on with the queue, unless the keyAsker is still waiting.
 	DecideQueued(now time.Time)
@@ -48,7 +48,7 @@ type askingLeader interface {
 	rejectBlocked(now time.Time, b *Batch, reason error)
 }
 
-// keyAsker makes a leader's calls to other partitions. The loop owns it. It is closed and
+// keyAsker makes a leader's calls to other partitions. The loop goroutine owns it. It is closed and
 // replaced whenever the queue is rejected or the settings change, which cancels all intents.
 type keyAsker struct {
 	leader   askingLeader
@@ -114,7 +114,7 @@ func (a *keyAsker) endRound() { a.round = nil }
 // probing reports whether another partition of the topic is being probed.
 func (a *keyAsker) probing() bool { return len(a.failing) > 0 }
 
-// resumeQueue runs f on the loop and goes on with the queue, unless the keyAsker is
+// resumeQueue runs f on the loop goroutine and goes on with the queue, unless the keyAsker is
 // closed by then. It may be called on any goroutine.
 func (a *keyAsker) resumeQueue(f func(now time.Time)) {
 	a.leader.post(func(now time.Time) {
@@ -241,7 +241,7 @@ func (a *keyAsker) newQuery(keys [][]byte, fingerprints []keyindex.Fingerprint) 
 	return q
 }
 
-// query sends q to partitions, and calls done on the loop unless the settings or the
+// query sends q to partitions, and calls done on the loop goroutine unless the settings or the
 // leadership have changed. A reply that may come from a deposed leader counts as missing.
 func (a *keyAsker) query(q keyround.Query, to []int32, done func(time.Time, []keyround.Reply)) {
 	a.host.QueryKeys(q, to, func(replies []keyround.Reply) {

@@ -20,7 +20,7 @@
 // With dedup.scope=topic, the leader also asks the other partitions about the keys that it lacks
 // (ask.go), and they ask it (reply.go).
 //
-// A State belongs to the loop of its replica. Package partition queues batches in it, and
+// A State belongs to the loop goroutine of its replica. Package partition queues batches in it, and
 // passes it the entries that it proposes and applies. The State knows nothing of sequences,
 // responses or proposals, and asks for those through Partition. Its tests need a whole replica, and
 // so are in package partition.

@@ -53,7 +53,7 @@ type Batch struct {
 	Reused bool
 }
 
-// Partition is the state machine that owns a State. Only Post may be called off the loop.
+// Partition is the state machine that owns a State. Only Post may be called off the loop goroutine.
 type Partition interface {
 	Log
 	Producers
@@ -90,7 +90,7 @@ type Log interface {
 	// the pending state.
 	Propose()
 
-	// Post runs task on the loop.
+	// Post runs task on the loop goroutine.
 	Post(task func(now time.Time))
 	// NoteRejection lets a raftgroup.LocalError count against the replica's health.
 	NoteRejection(now time.Time, err error)

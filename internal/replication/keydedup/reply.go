@@ -26,7 +26,7 @@ const (
 	MaxInquiryBytes = 32 << 20
 	inquiryBytes    = 4 << 10
 	inquiryKeyBytes = 48
-	// maxLoopInquiryBytes is the largest inquiry that is hashed on the loop.
+	// maxLoopInquiryBytes is the largest inquiry that is hashed on the loop goroutine.
 	maxLoopInquiryBytes = 32 << 10
 )
 
@@ -152,7 +152,7 @@ type replierHost interface {
 	RunKeyJob(kind Job, job func())
 }
 
-// keyReplier holds a leader's inquiries, which all end when it steps down. The loop owns
+// keyReplier holds a leader's inquiries, which all end when it steps down. The loop goroutine owns
 // it.
 type keyReplier struct {
 	leader    replyingLeader

@@ -35,7 +35,7 @@ const (
 	keptRows     = 1 << 11
 )
 
-// State is all that a replica keeps for idempotency keys. The loop owns it. A partition
+// State is all that a replica keeps for idempotency keys. The loop goroutine owns it. A partition
 // that has never had keys has a nil State, on which only the methods that say so may be called.
 type State struct {
 	partition Partition

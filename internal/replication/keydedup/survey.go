@@ -9,7 +9,7 @@ import (
 )
 
 // FindApplied returns the offset at which a replica's applied state holds each idempotency key, or
-// NoOffset. Unlike an Inquiry it needs no leader. onLoop calls read on the loop, and
+// NoOffset. Unlike an Inquiry it needs no leader. onLoop calls read on the loop goroutine, and
 // waits for it.
 func FindApplied(keys [][]byte, onLoop func(read func(*State)) error) ([]batch.Offset, error) {
 	offsets := slices.Repeat([]batch.Offset{NoOffset}, len(keys))
@@ -25,7 +25,7 @@ func FindApplied(keys [][]byte, onLoop func(read func(*State)) error) ([]batch.O
 		return offsets, err
 	}
 
-	// The runs are on disk, so they are searched outside the loop.
+	// The runs are on disk, so they are searched outside the loop goroutine.
 	lookup, fingerprints := index.NewLookup(), scheme.Fingerprints(keys)
 	defer lookup.Close()
 	if err := lookup.Run(fingerprints); err != nil {

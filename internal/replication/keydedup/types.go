@@ -74,7 +74,7 @@ func ClaimBytes(keys, rawBytes int) int64 {
 	return int64(keys)*(keyBytes+intentBytes) + int64(rawBytes)
 }
 
-// Job is a kind of work on idempotency keys that must not run on the loop.
+// Job is a kind of work on idempotency keys that must not run on the loop goroutine.
 type Job int
 
 // The kinds of Job.

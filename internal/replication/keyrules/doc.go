@@ -4,7 +4,7 @@
 //
 // # Data flow
 //
-// A [Scheme] turns a batch into [Keys], off the partition's loop. If the sequence rules of
+// A [Scheme] turns a batch into [Keys], off the partition's goroutine. If the sequence rules of
 // package dedupe would append the batch, the leader calls these methods of its pending [State]:
 //
 //  1. [State.Reconfigure] and [State.ClockDue], which say whether a settings entry or a clock

@@ -164,7 +164,6 @@ func (sm *stateMachine) findAppendTime(now time.Time, next batch.Offset) (time.T
 		return time.Time{}, false
 	}
 
-	sm.raft.LeaveEventLoop()
 	e, err := sm.raft.Log().Segments().FindFrame(seglog.KindClock, next, sm.raft.Applied())
 	switch {
 	case errors.Is(err, seglog.ErrNoFrame):

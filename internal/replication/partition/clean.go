@@ -28,7 +28,7 @@ var ErrPostponed = fmt.Errorf("%w: the records may not be compacted yet", ErrInt
 
 // CleaningObserver is an optional interface of a Host.
 type CleaningObserver interface {
-	// CleaningDue is called on the loop when Cleaning.Due or Cleaning.ReadersWait may
+	// CleaningDue is called on the loop goroutine when Cleaning.Due or Cleaning.ReadersWait may
 	// have become true. It must not block.
 	CleaningDue()
 }

@@ -15,7 +15,7 @@ import (
 // command is a log entry that changes a partition's state without adding records. Batches, and the
 // keys and duplicates frames that go with them, bypass this interface to save its allocation.
 //
-// The leader calls stageCommand and then proposeStaged, on the loop and only while it is
+// The leader calls stageCommand and then proposeStaged, on the loop goroutine and only while it is
 // ready. After the commit every replica, the leader included, decodes the entry and applies it. It
 // does so again after a restart, unless a snapshot follows the entry. State that must outlast the
 // entry therefore belongs in Snapshot, Restore and newStateMachine too.

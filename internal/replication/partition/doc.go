@@ -5,7 +5,7 @@
 // know whether the first copy was stored. So the partition's log is its Raft log, and the producer
 // state is computed from that log alone: any replica that has a batch also recognizes its retry.
 //
-// Replica is the concurrent API. Behind it, stateMachine runs on the loop of package
+// Replica is the concurrent API. Behind it, stateMachine runs on the loop goroutine of package
 // raftgroup, and has no clock or goroutine of its own. The rules for sequences are in package
 // dedupe, and package keydedup runs the idempotency keys.
 //

@@ -15,10 +15,10 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// This file passes the requests about idempotency keys to the loop.
+// This file passes the requests about idempotency keys to the loop goroutine.
 
 // CheckKeys replies to the query of another partition of the topic. It does not block. It calls
-// done once, on the loop or before it returns, and done must not block either. A slow
+// done once, on the loop goroutine or before it returns, and done must not block either. A slow
 // disk can delay that without limit.
 func (r *Replica) CheckKeys(q keyround.Query, done func(keyround.Reply)) {
 	if reply := r.peekReply(&q); reply.OK {
@@ -59,7 +59,7 @@ func (r *Replica) LookUpKey(ctx context.Context, key []byte) (*keydedup.HeldKey,
 	}
 }
 
-// inquire passes an inquiry to the loop, or fails it.
+// inquire passes an inquiry to the loop goroutine, or fails it.
 func (r *Replica) inquire(in *keydedup.Inquiry) {
 	if r.loop == nil {
 		in.Fail(r.offline())

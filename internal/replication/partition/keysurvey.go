@@ -66,7 +66,7 @@ func (r *Replica) FindAppliedKeys(ctx context.Context, keys [][]byte) ([]batch.O
 	})
 }
 
-// inspect calls read on the loop, and waits for it. After an error read may still run, so
+// inspect calls read on the loop goroutine, and waits for it. After an error read may still run, so
 // the caller must not use what it writes.
 func (r *Replica) inspect(ctx context.Context, read func(*stateMachine)) error {
 	if r.Segments() == nil {

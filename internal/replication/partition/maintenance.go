@@ -27,7 +27,7 @@ type taskArgs struct {
 	compaction *compactionCheck
 }
 
-// ScheduleMaintenance runs tasks soon on the loop. It does not block.
+// ScheduleMaintenance runs tasks soon on the loop goroutine. It does not block.
 func (r *Replica) ScheduleMaintenance(tasks raftgroup.MaintenanceTask) {
 	if r.loop == nil {
 		return
@@ -42,7 +42,7 @@ func (r *Replica) ScheduleMaintenance(tasks raftgroup.MaintenanceTask) {
 }
 
 // ApplyConfig replaces the settings before any batch that is submitted later. It calls newest on
-// the loop, so the latest settings win whatever the order of calls. It does not block.
+// the loop goroutine, so the latest settings win whatever the order of calls. It does not block.
 func (r *Replica) ApplyConfig(newest func() *Settings) {
 	r.mu.Lock()
 	r.settings = newest()
@@ -82,9 +82,8 @@ func (r *Replica) ApplyRetention(limit batch.Offset) {
 	r.ScheduleMaintenance(raftgroup.TaskRetention)
 }
 
-// runMaintenance runs the scheduled tasks on the loop.
+// runMaintenance runs the scheduled tasks on the loop goroutine.
 func (r *Replica) runMaintenance(now time.Time) {
-	r.sm.raft.LeaveEventLoop() // the tasks may go through all producers or segments
 	tasks := r.tasks.Take()
 	if tasks&raftgroup.TaskExpireProducers != 0 {
 		r.sm.expire(now)

@@ -18,7 +18,7 @@ import (
 // stay, and no record is dropped as a duplicate.
 
 // Fence reports whether a mirror still accepts its copier. A request can wait in a queue while the
-// mirror is sealed, so the loop calls it when it decides. It must not block.
+// mirror is sealed, so the loop goroutine calls it when it decides. It must not block.
 type Fence func() bool
 
 // errFenced is retriable, because the node may only have lost its lease. Otherwise the retry is

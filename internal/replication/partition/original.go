@@ -37,7 +37,7 @@ type retryRules struct {
 	scheme *keyrules.Scheme
 }
 
-// compareWithOriginal reads the disk, and must not run on the loop. An error comes with
+// compareWithOriginal reads the disk, and must not run on the loop goroutine. An error comes with
 // UnknownRecords, and wraps ErrOriginalUnreadable if a read has failed. That the original is gone is
 // no error.
 func (r *Replica) compareWithOriginal(sent retry, rules retryRules) (keyrules.Likeness, error) {
@@ -79,7 +79,7 @@ func (r *Replica) compareWithOriginal(sent retry, rules retryRules) (keyrules.Li
 }
 
 // digestOriginal returns the digest by which compareWithOriginal can do without the batch that id
-// and d name, or zero. It reads the disk, and must not run on the loop.
+// and d name, or zero. It reads the disk, and must not run on the loop goroutine.
 func (r *Replica) digestOriginal(id batch.Identity, d dedupe.Decision, keys keyrules.Settings) (keyrules.Digest, error) {
 	if d.Dropped {
 		return r.readKeysDigest(id, d, nil)

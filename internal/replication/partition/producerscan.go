@@ -16,7 +16,7 @@ type Producers struct {
 	LogTime int64
 }
 
-// producerScanner lists the producers on the loop, one chunk per turn, so that other work
+// producerScanner lists the producers on the loop goroutine, one chunk per turn, so that other work
 // continues. One scan runs at a time, and all requests that arrive before it starts share it, so
 // more requests add no work.
 type producerScanner struct {
@@ -24,7 +24,7 @@ type producerScanner struct {
 	busy bool          // a scan is running or posted
 	next *producerScan // for requests since the current scan started, or nil
 
-	// Owned by the loop.
+	// Owned by the loop goroutine.
 	current *producerScan
 	from    uint64
 }
@@ -83,7 +83,7 @@ func (s *producerScanner) begin() bool {
 	return s.busy
 }
 
-// scanProducers scans one chunk of producers on the loop.
+// scanProducers scans one chunk of producers on the loop goroutine.
 func (r *Replica) scanProducers(now time.Time) {
 	s := &r.scanner
 	if s.current == nil && !s.begin() {

@@ -23,7 +23,7 @@ import (
 // Replica is this node's replica of a partition. Its methods are safe for concurrent use. A Replica
 // from OpenOffline has only a status.
 type Replica struct {
-	sm            *stateMachine // owned by the loop
+	sm            *stateMachine // owned by the loop goroutine
 	loop          *raftgroup.Loop[*Submission]
 	log           *seglog.Log
 	prefix        *prefix.Store
@@ -47,7 +47,7 @@ type Replica struct {
 	status      Status           // without OldestIdle, Compression and NeedsKeys
 	settings    *Settings        // the latest, which the loop may not have yet
 	oldestUse   time.Time        // zero if no producer can be evicted
-	fresh       seglog.Freshness // written only by the loop
+	fresh       seglog.Freshness // written only by the loop goroutine
 	watchers    map[Watcher]struct{}
 	recordBytes map[segmentVersion]int64 // from the last withRecordBytes; never changed in place
 	unsubmitted []batch.Identity         // from ExpectRetry, until the next turn
@@ -105,7 +105,7 @@ func (r *Replica) WaitOpen(ctx context.Context) error {
 	return r.loop.WaitOpen(ctx)
 }
 
-// Submit queues a batch for the loop, which passes it to handler.Admit. One caller's
+// Submit queues a batch for the loop goroutine, which passes it to handler.Admit. One caller's
 // submissions are decided in call order. Submit does not wait for the disk. Without s.Claim it
 // blocks while the partition holds raftgroup.MaxHeldBytes of such submissions.
 //
@@ -190,7 +190,7 @@ func (r *Replica) Size() (bytes int64) {
 // disk; see raftlog.Log.BatchesParked.
 func (r *Replica) BatchesParked() bool { return r.loop != nil && r.sm.raft.Log().BatchesParked() }
 
-// Watcher is notified of a status change. Changed runs on the loop and must neither block
+// Watcher is notified of a status change. Changed runs on the loop goroutine and must neither block
 // nor call the Replica.
 type Watcher interface{ Changed() }
 

@@ -84,7 +84,7 @@ func (r *Replica) startResendCheck() {
 }
 
 // findResent returns the offset at which the previous epoch has stored the first record of e, or -1.
-// It reads the disk, and must not run on the loop. It skips a batch that it cannot read,
+// It reads the disk, and must not run on the loop goroutine. It skips a batch that it cannot read,
 // which the read itself reports if the batch is corrupt.
 func (r *Replica) findResent(e *resendCheck, keys keyrules.Settings) batch.Offset {
 	sent, _ := r.readBatch(e.id, e.base)

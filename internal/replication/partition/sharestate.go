@@ -39,7 +39,7 @@ func (s *shares) stopLeading() {
 	}
 }
 
-// shareLog returns the published offsets, because a fetch reads only those. The loop alone
+// shareLog returns the published offsets, because a fetch reads only those. The loop goroutine alone
 // writes the status, and so needs no lock.
 func (r *Replica) shareLog() sharequeue.Log {
 	s := &r.status

@@ -22,7 +22,7 @@ import (
 )
 
 // stateMachine is a partition's raftgroup.StateMachine. It decides on batches, proposes them and
-// applies them. The loop owns it.
+// applies them. The loop goroutine owns it.
 type stateMachine struct {
 	raft     *raftgroup.Core
 	settings *Settings

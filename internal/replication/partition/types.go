@@ -68,7 +68,7 @@ var (
 type Completion interface {
 	// ReleaseBuffer returns ownership of Submission.Batch. It is called exactly once, before Done.
 	ReleaseBuffer()
-	// Done delivers the response, exactly once, on the loop or in Replica.Cancel. It must
+	// Done delivers the response, exactly once, on the loop goroutine or in Replica.Cancel. It must
 	// not block.
 	Done(Ack)
 }
@@ -124,7 +124,7 @@ type Submission struct {
 	// Claim, if set, is the ClaimBytes of the batch plus the keydedup.ClaimBytes of Keys. The
 	// partition releases it as the memory is freed, which may be before or after Done.
 	Claim memlimit.Claim
-	// StoredLate, if not nil, is called on the loop if the batch is stored although Done
+	// StoredLate, if not nil, is called on the loop goroutine if the batch is stored although Done
 	// gets ErrCanceled. It must not block.
 	StoredLate func(batch.Header)
 

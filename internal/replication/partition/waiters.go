@@ -139,7 +139,7 @@ const (
 	taskExpectRetries
 )
 
-// runWaiterTasks runs the work of Cancel and ExpectRetry on the loop.
+// runWaiterTasks runs the work of Cancel and ExpectRetry on the loop goroutine.
 func (r *Replica) runWaiterTasks(now time.Time) {
 	tasks := r.waiters.Take()
 	r.sm.raft.SetNow(now)

@@ -6,7 +6,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/replication/catchup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/sys/eventloop"
 )
 
 // Clock tells the time. Its readings must include a monotonic part, like those of time.Now.
@@ -76,9 +75,7 @@ type Config struct {
 	// LateCommits lets this replica, as a follower, learn of a commit up to 200 ms late while
 	// nothing calls Loop.ReportRead.
 	LateCommits bool
-	// EventLoop runs the turns. If it is nil, they share no goroutine with other replicas.
-	EventLoop *eventloop.Loop
-	// Stepped is for simulations. If it is set, the Loop uses no event loop and passes it a
+	// Stepped is for simulations. If it is set, the Loop starts no goroutine and passes it a
 	// function that runs one turn and reports whether there was any work.
 	Stepped func(step func() bool)
 }

@@ -21,7 +21,7 @@ import (
 )
 
 // Core drives one raft.RawNode and applies committed entries to a StateMachine. It has no clock,
-// lock or goroutine of its own, and belongs to the loop.
+// lock or goroutine of its own, and belongs to the loop goroutine.
 type Core struct {
 	id         raftid.Replica
 	members    Membership
@@ -114,7 +114,7 @@ func NewCore(id raftid.Replica, cfg Config, m StateMachine) (*Core, error) {
 	defer log.ReleaseSnapshotBody()
 
 	var node *raft.RawNode
-	storage := &storage{Log: log, leaveEventLoop: func() {}}
+	storage := &storage{Log: log}
 	err := storage.guard(func() (err error) {
 		node, err = raft.NewRawNode(raftConfig(id, storage, logger, window))
 		return err
@@ -480,7 +480,6 @@ func (c *Core) snapshotAtBoundary() {
 	if c.IsReplicated() && !slices.ContainsFunc(c.log.Segments().Segments(), startsHere) {
 		return
 	}
-	c.LeaveEventLoop()
 	c.pendingSnapshots.add(c.applied, c.appliedTerm, c.sm.Snapshot())
 }
 

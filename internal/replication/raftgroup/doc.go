@@ -8,10 +8,9 @@
 // # Turns
 //
 // A replica is a Core inside a Loop. The Core drives a raft.RawNode and applies committed entries.
-// It has no clock, lock or goroutine, so a simulator can replay it. The Loop owns the Core, and all
-// goroutines send it work through its mailbox. In each turn it empties the mailbox, steps the Core,
-// hands writes to the flushers (package raftlog) and publishes the result. The turns of all partitions
-// share the node's event loop (package eventloop), so a turn must not block.
+// It has no clock, lock or goroutine, so a simulator can replay it. The Loop is the one goroutine
+// that owns the Core, and all others send it work through its mailbox. In each turn it empties the
+// mailbox, steps the Core, hands writes to the flushers (package raftlog) and publishes the result.
 //
 // The loop never waits for a write, so an entry takes several turns. In the first, Handler.Admit
 // proposes it, and the loop passes it to the followers and to a flusher. The end of the flush and
@@ -41,7 +40,7 @@
 //
 // # Invariants
 //
-//  1. Only the loop changes the Core and the StateMachine, and others read them only in
+//  1. Only the loop goroutine changes the Core and the StateMachine, and others read them only in
 //     Loop.Peek. Proposals are never forwarded.
 //  2. A leader is ready only after it has applied the first entry of its term.
 //  3. A snapshot is exactly the state after the last entry of a segment, which is never a keys

@@ -188,7 +188,7 @@ func (c *Core) unreachable(voter uint64) {
 	c.node.ReportUnreachable(voter)
 }
 
-// mayReadOnLoop reports whether Raft may read the entries from index from on the loop:
+// mayReadOnLoop reports whether Raft may read the entries from index from on the loop goroutine:
 // for a follower that has lost no message, has not been silent, and keeps up within
 // replica.lag.time.max.ms. Those entries were written recently.
 func (c *Core) mayReadOnLoop(from raftid.Index) (allowed bool) {

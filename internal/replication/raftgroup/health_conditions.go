@@ -81,7 +81,7 @@ func (c Conditions) If(holds bool) Conditions {
 	return 0
 }
 
-// AddConditions adds a source of Conditions. The source is called on the loop in every
+// AddConditions adds a source of Conditions. The source is called on the loop goroutine in every
 // tick, so it must be fast and must not block. AddConditions must be called before the loop starts.
 func (c *Core) AddConditions(source func() Conditions) {
 	c.conditionSources = append(c.conditionSources, source)

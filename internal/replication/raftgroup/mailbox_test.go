@@ -67,11 +67,11 @@ func TestMailboxAdmitsExactlyTheLimit(t *testing.T) {
 		if box.put(4, 1) || box.held != MaxHeldBytes {
 			t.Fatalf("closed mailbox accepted a submission; %d bytes held", box.held)
 		}
-		if in, more := box.poll(mail[int]{}); !more || !slices.Equal(in.submissions, []int{1, 2}) {
+		if in, more := box.take(mail[int]{}, true); !more || !slices.Equal(in.submissions, []int{1, 2}) {
 			t.Fatalf("taken %v, more %v", in.submissions, more)
 		}
-		if _, more := box.poll(mail[int]{}); more || !box.drained() {
-			t.Fatal("a closed, empty mailbox is not drained")
+		if _, more := box.take(mail[int]{}, true); more {
+			t.Fatal("take on a closed, empty mailbox: more = true, want false")
 		}
 	})
 }
@@ -84,7 +84,7 @@ func TestLargestBatchFitsIntoBusyMailbox(t *testing.T) {
 	for range 2 {
 		box.receive(&pb.Message{Type: pb.MsgApp.Enum(), Entries: []*pb.Entry{{Data: make([]byte, 64<<20)}}})
 	}
-	if in, _ := box.poll(mail[int]{}); len(in.received) != 2 {
+	if in, _ := box.take(mail[int]{}, false); len(in.received) != 2 {
 		t.Errorf("received %d messages, want the heartbeat and one batch", len(in.received))
 	}
 }

@@ -156,7 +156,7 @@ func (l *Loop[S]) finishTransfers() {
 	l.transfers = nil
 }
 
-// postIfOnline runs f on the loop of a replicated group, unless the replica is offline
+// postIfOnline runs f on the loop goroutine of a replicated group, unless the replica is offline
 // by then.
 func (l *Loop[S]) postIfOnline(f func(now time.Time) error) {
 	if l == nil || !l.core.IsReplicated() {

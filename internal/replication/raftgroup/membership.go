@@ -186,7 +186,7 @@ func (c *Core) followCommitHint(m *pb.Message) error {
 	if status.RaftState == raft.StateLeader || m.GetCommit() <= status.GetCommit() {
 		return nil
 	}
-	if term, err := c.storage.readTerm(m.GetCommit()); err != nil || term != m.GetRejectHint() {
+	if term, err := c.log.Term(m.GetCommit()); err != nil || term != m.GetRejectHint() {
 		return nil //nolint:nilerr // the hint is for an entry that this replica lacks or cannot read
 	}
 	// Raft takes a commit index only from a leader, so the sender poses as one for a moment. Its

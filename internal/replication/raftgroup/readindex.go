@@ -29,7 +29,7 @@ type read struct {
 	done   func(error)
 }
 
-// ReadIndex calls done on the loop, possibly before it returns, and before that turn is
+// ReadIndex calls done on the loop goroutine, possibly before it returns, and before that turn is
 // published. The error is nil if this replica was the leader at some time after the call and has
 // applied everything committed by then. It is ErrNotLeader if the replica is not ready or steps
 // down first, and OfflineError if it is or goes offline.

@@ -40,7 +40,7 @@ const (
 	clientMemory = 5 * time.Minute
 )
 
-// sleep is a replica's part in the sleep of its Raft group. Only the loop uses it.
+// sleep is a replica's part in the sleep of its Raft group. Only the loop goroutine uses it.
 type sleep struct {
 	scheduler *Scheduler // nil if the replica never sleeps, or is offline
 	entry     scheduled

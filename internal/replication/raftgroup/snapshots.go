@@ -107,7 +107,7 @@ func (u pendingSnapshot) encode(template snapshot.Snapshot) snapshot.Snapshot {
 }
 
 // snapshotWriter writes a replica's snapshots and deletes obsolete segments in background jobs, one
-// at a time. Everything but the jobs runs on the loop.
+// at a time. Everything but the jobs runs on the loop goroutine.
 type snapshotWriter struct {
 	log     *raftlog.Log
 	pending *pendingSnapshots
@@ -303,7 +303,7 @@ func (k *snapshotWriter) drop(first raftid.Index, drop func(raftid.Index) error,
 	})
 }
 
-// run runs job in the background and then ended on the loop. A job that starts after the
+// run runs job in the background and then ended on the loop goroutine. A job that starts after the
 // log is closed does nothing, and the log's Close waits for a running job.
 func (k *snapshotWriter) run(job func() error, ended func(error)) {
 	k.busy = true
@@ -337,7 +337,6 @@ type incomingSnapshot struct {
 // beginInstall records a snapshot that is handed to the log writer. To their waiters, all unapplied
 // entries count as truncated.
 func (c *Core) beginInstall(s *pb.Snapshot) {
-	c.LeaveEventLoop()
 	b, err := c.decodeSnapshot(s)
 	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)
 	parsed, err := c.sm.ParseSnapshot(b)

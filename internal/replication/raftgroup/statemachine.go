@@ -14,7 +14,7 @@ import (
 )
 
 // StateMachine is the replicated state of a Raft group, together with the requests that wait for
-// its entries. A Core calls its methods on the loop only.
+// its entries. A Core calls its methods on the loop goroutine only.
 type StateMachine interface {
 	// Apply applies the next committed entry. For a record batch, e.Data may hold only the header,
 	// and is valid only during the call. An error takes the replica offline: a newer version wrote
@@ -81,7 +81,7 @@ var (
 )
 
 // The following are the methods of Core that a StateMachine calls, apart from Propose, ReadIndex
-// and UpdateISR. All of them must be called on the loop, or before the loop starts.
+// and UpdateISR. All of them must be called on the loop goroutine, or before the loop starts.
 
 // Log returns the replica's log.
 func (c *Core) Log() *raftlog.Log { return c.log }
@@ -179,12 +179,8 @@ func (c *Core) Diverged() bool { return c.health.diverged }
 // only if no other replica does.
 func (c *Core) SetDiverged(diverged bool) { c.health.diverged = diverged }
 
-// Defer runs f on the loop in the next turn, unless the replica is offline or closed.
+// Defer runs f on the loop goroutine in the next turn, unless the replica is offline or closed.
 func (c *Core) Defer(f func(now time.Time)) { c.deferred = append(c.deferred, f) }
-
-// LeaveEventLoop lets the other replicas go on beside the rest of this turn. It must precede a read from
-// the disk, and work that grows with the state.
-func (c *Core) LeaveEventLoop() { c.storage.leaveEventLoop() }
 
 // ReportFileError reports the error of a job that has read or written the replica's key runs. A
 // full disk releases the node's reserve, corruption goes to the host, and a failed fsync ends the

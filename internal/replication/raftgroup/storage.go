@@ -21,8 +21,6 @@ type storage struct {
 	failed error
 	// inReady is set while Raft asks for entries to apply.
 	inReady bool
-	// leaveEventLoop implements Core.LeaveEventLoop.
-	leaveEventLoop func()
 }
 
 func (s *storage) beginReady() {
@@ -48,9 +46,6 @@ func (s *storage) leads() bool {
 // Entries implements raft.Storage. Raft sends an empty append if a leader gets no entries.
 func (s *storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	if !s.leads() {
-		if !s.inReady {
-			s.leaveEventLoop()
-		}
 		entries, err := s.Log.Entries(lo, hi, maxSize)
 		return entries, s.record(err)
 	}
@@ -60,7 +55,6 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 		return nil, nil
 	}
 
-	s.leaveEventLoop()
 	entries, err := s.ReadEntries(raftid.Index(lo), raftid.Index(hi), int(min(maxSize, maxMessageBytes)))
 	if s.core.catchUp.OthersHave(raftid.Index(lo), err) {
 		s.core.leaveToCatchUp(raftid.Index(lo))
@@ -73,7 +67,7 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 // does not commit it; such an entry is of an earlier term.
 func (s *storage) Term(i uint64) (uint64, error) {
 	if !s.leads() {
-		term, err := s.readTerm(i)
+		term, err := s.Log.Term(i)
 		return term, s.record(err)
 	}
 
@@ -82,14 +76,6 @@ func (s *storage) Term(i uint64) (uint64, error) {
 		return term, nil
 	}
 	return 0, raft.ErrUnavailable
-}
-
-// readTerm returns the term of an entry, even if that takes a read from the disk.
-func (s *storage) readTerm(i uint64) (uint64, error) {
-	if !s.Segments().KnowsTerm(raftid.Index(i)) {
-		s.leaveEventLoop()
-	}
-	return s.Log.Term(i)
 }
 
 // Snapshot implements raft.Storage. Raft calls it when it cannot send entries to a follower.

@@ -189,7 +189,6 @@ func validateEntries(m *pb.Message) error {
 // validateSnapshot checks that s holds an intact snapshot of this Raft group that matches its
 // index, term and membership.
 func (c *Core) validateSnapshot(s *pb.Snapshot) error {
-	c.LeaveEventLoop()
 	b, err := c.decodeSnapshot(s)
 	if err != nil {
 		return err
@@ -247,7 +246,7 @@ func (c *Core) checkCommitted(m *pb.Message) error {
 	}
 	own := uint64(c.appliedTerm)
 	if index != uint64(c.applied) {
-		own, _ = c.storage.readTerm(index) // 0 if the entry is deleted or unreadable
+		own, _ = c.log.Term(index) // 0 if the entry is deleted or unreadable
 	}
 
 	if own != term && own != 0 && term != 0 {

@@ -32,5 +32,5 @@
 //
 // Package partition consults Gaps and PriorTermWindows before it acts on a decision, and reports
 // the batches that it rejects and applies. Each zero value is ready for use and belongs to the
-// partition's loop.
+// partition's loop goroutine.
 package reorder

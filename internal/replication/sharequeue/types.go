@@ -75,7 +75,7 @@ type Fetch struct {
 	// MaxWait is how long the leader keeps the fetch. It is considered once even if that is 0.
 	MaxWait time.Duration
 	// Offer is called at most once with HeldBack, and at most once with anything else, which ends the
-	// wait. It runs on the partition's loop and must not block. It returns false if the fetch has
+	// wait. It runs on the partition's goroutine and must not block. It returns false if the fetch has
 	// ended. A fetch that takes a turn must call Acquire, even if it reads nothing.
 	Offer func(Offer) bool
 }
@@ -114,7 +114,7 @@ type Acquisition struct {
 	Exact      bool
 	// LastAttempt is that of the turn.
 	LastAttempt bool
-	// Done is called once, on the partition's loop, and must not block. It gets the ascending
+	// Done is called once, on the partition's goroutine, and must not block. It gets the ascending
 	// records once their delivery is committed, or none, or share.ErrNotLeader. If it returns false,
 	// the records will not be sent, and are available again at once.
 	Done func([]share.Acquired, error) bool
@@ -125,7 +125,7 @@ type Acknowledgment struct {
 	Session
 	// Acks ascend, and do not overlap.
 	Acks []share.Ack
-	// Done is called once, on the partition's loop, and must not block. It gets nil once the
+	// Done is called once, on the partition's goroutine, and must not block. It gets nil once the
 	// acknowledgments are committed, or share.ErrNotLocked, share.ErrDiskFull or share.ErrNotLeader.
 	Done func(error)
 }

@@ -132,7 +132,7 @@ func (m mirrors) confirmPartition(ctx context.Context, view *metadata.View, at a
 		return handoverChanged(t)
 	}
 
-	// The confirmation passes through the partition's loop, so the status after it includes every
+	// The confirmation passes through the partition's goroutine, so the status after it includes every
 	// batch that was decided before this node knew of the handover.
 	leader, status, code := m.h.LeaderPartition(t, at.Partition, -1)
 	if code == errcode.None {

@@ -12,7 +12,6 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/sharemembers"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/audit"
-	"github.com/oncemq/oncemq/internal/sys/eventloop"
 )
 
 // Config holds the broker settings that the server uses. A zero field selects the default.
@@ -89,9 +88,6 @@ type Config struct {
 	Audit func(audit.Event)
 	// Panics, if set, lets a panic end only its connection, unless it occurs during a change.
 	Panics *panics.Guard
-	// Loop is the event loop that serves the producers, and should be the one that runs the partitions.
-	// Default: a new one.
-	Loop *eventloop.Loop
 }
 
 // DefaultPendingLogins is the default of Config.PendingLoginsMax.
@@ -119,9 +115,6 @@ func (c Config) withDefaults() (Config, error) {
 		if *field.value < 0 || *field.value > 1<<30 {
 			return c, fmt.Errorf("invalid value for %s: %d is not between 1 and %d", field.name, *field.value, 1<<30)
 		}
-	}
-	if c.Loop == nil {
-		c.Loop = new(eventloop.Loop)
 	}
 	if c.Random == nil {
 		c.Random = rand.Reader

@@ -49,8 +49,6 @@ type Access struct {
 	// Action names the API in logs and metrics, so it must not come from a client.
 	Action string
 	Rule   Rule
-	// BeforeWait, if set, is called before a check has to wait.
-	BeforeWait func()
 }
 
 // authorize applies Rule.Cluster, Rule.Group and Rule.TransactionalID to a well-formed Body. It
@@ -79,9 +77,7 @@ func (c *Call) authorize() (code errcode.Code, message string) {
 }
 
 // Access returns the call's session and rule.
-func (c *Call) Access() Access {
-	return Access{Session: c.Session, Action: c.Prefix.Key.String(), Rule: c.Rule}
-}
+func (c *Call) Access() Access { return Access{c.Session, c.Prefix.Key.String(), c.Rule} }
 
 // reject responds to the undecoded request with one code, in size bytes.
 func (c *Call) reject(size int, code errcode.Code, message string) error {
@@ -141,16 +137,9 @@ func (g *Guard) refresh() bool {
 		return false
 	}
 	g.refreshed = true
-	g.beforeWait()
 	g.Unconfirmed = g.env.Node.Refresh(g.Ctx) != nil
 	g.View = g.env.Node.Topics()
 	return true
-}
-
-func (g *Guard) beforeWait() {
-	if g.access.BeforeWait != nil {
-		g.access.BeforeWait()
-	}
 }
 
 func (g *Guard) mode() acl.Mode { return g.View.ACLMode() }
@@ -245,7 +234,6 @@ func (g *Guard) permits(n need) bool {
 		return true
 	}
 	if g.mode() == acl.Enforce && !g.refreshed {
-		g.beforeWait()
 		g.env.denials.pace(g.Ctx, g.env.Now())
 		g.refresh()
 		return g.permits(n)

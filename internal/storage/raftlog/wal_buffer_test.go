@@ -11,7 +11,6 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/wal"
-	"github.com/oncemq/oncemq/internal/sys/eventloop"
 )
 
 // bufferingWALNode returns a node whose groups each have an acknowledged entry in a buffer.
@@ -174,48 +173,44 @@ func TestCheckpointsArePacedByFrames(t *testing.T) {
 	}
 }
 
-func TestFrameHasTheAppendsOfAPass(t *testing.T) {
+func TestFrameWaitsForExpectedGroups(t *testing.T) {
 	for _, bufferAfter := range []int{1, 100} { // with and without a flusher for the append
 		synctest.Test(t, func(t *testing.T) {
-			n, loop := newWALNode(t, 8), new(eventloop.Loop)
-			must(t, n.start(2, WALConfig{Bytes: 1 << 20, BufferAfter: bufferAfter, Loop: loop}))
-
-			// Each turn goes on only when the flushers have done all that they can.
-			pass := func(turns ...func()) (frames int64) {
+			n := newWALNode(t, 8)
+			must(t, n.start(2, WALConfig{Bytes: 1 << 20, BufferAfter: bufferAfter}))
+			turns := func(groups []*walGroup) (frames int64) {
 				before := n.flushers.WALStats().Frames
-				next := make(chan struct{})
-				loop.NewTask(eventloop.Input, "reader", func() {
-					for _, turn := range turns {
-						loop.NewTask(eventloop.Turn, "replica", func() { turn(); <-next }).Wake()
-					}
-				}).Wake()
-				for range turns {
-					synctest.Wait()
-					next <- struct{}{}
+				for _, g := range groups {
+					g.w.Expect()
 				}
-				synctest.Wait()
+				for _, g := range groups {
+					g.add(100)
+					g.w.EndExpect()
+					synctest.Wait()
+				}
 				return n.flushers.WALStats().Frames - before
 			}
-			var appends []func()
-			for _, g := range n.groups {
-				appends = append(appends, func() { g.add(100) })
-			}
 			for range 3 { // creates the files and the buffers
-				pass(appends...)
+				turns(n.groups)
 			}
-			first := n.groups[0]
-			if frames := pass(appends...); frames != 1 || !first.acked() || first.buffers() != (bufferAfter == 1) {
+			first, hung := n.groups[0], n.groups[1]
+			if frames := turns(n.groups); frames != 1 || !first.acked() || first.buffers() != (bufferAfter == 1) {
 				t.Fatalf("%d frames, acknowledged: %t, buffered: %t; want one frame at once", frames, first.acked(), first.buffers())
 			}
 
-			// A turn that hangs holds up the frame only until the watchdog has noticed it.
-			hang := make(chan struct{})
-			loop.NewTask(eventloop.Turn, "replica", func() { first.add(100); <-hang }).Wake()
-			time.Sleep(100 * time.Millisecond)
-			if synctest.Wait(); !first.acked() {
-				t.Fatal("the frame waits for a turn that hangs")
+			hung.w.Expect()
+			for range 3 {
+				frames := turns(n.groups[:1])
+				time.Sleep(gatherTimeout)
+				if synctest.Wait(); frames != 0 || !first.acked() {
+					t.Fatalf("with a hung loop: %d frames at once, acknowledged after the timeout: %t", frames, first.acked())
+				}
 			}
-			close(hang)
+			turns(n.groups[:1])
+			hung.w.EndExpect() // without an append
+			if synctest.Wait(); !first.acked() {
+				t.Fatal("the frame waits although nothing is expected")
+			}
 			must(t, n.stop())
 			n.checkCrashes()
 		})

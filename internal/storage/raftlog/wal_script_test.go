@@ -226,9 +226,6 @@ func (g *walGroup) close() error {
 
 // walNode runs several Raft groups on one WAL, and knows what each must hold.
 type walNode struct {
-	// startWrite, if set, gets the writes that the framer submits.
-	startWrite func(vfs.File, vfs.SyncedWrite)
-
 	t            testing.TB
 	mem          *memfs.FS
 	inject       func(errfs.Op) error
@@ -291,11 +288,7 @@ func (n *walNode) start(flushers int, cfg WALConfig) error {
 	for _, g := range n.groups {
 		g.log = nil
 	}
-	var files vfs.FS = n.fs
-	if n.startWrite != nil {
-		files = startingFS{FS: n.fs, start: n.startWrite}
-	}
-	state, report, err := statefile.Open(files, stateDir, n.boot)
+	state, report, err := statefile.Open(n.fs, stateDir, n.boot)
 	if err != nil {
 		return err
 	}

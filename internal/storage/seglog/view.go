@@ -209,12 +209,6 @@ func (l *Log) Term(i raftid.Index) (batch.Term, error) {
 	return term, nil
 }
 
-// KnowsTerm reports whether Term(i) needs no read from the disk.
-func (l *Log) KnowsTerm(i raftid.Index) bool {
-	v := l.view()
-	return i < v.firstIndex() || i+1 >= v.segments[len(v.segments)-1].first
-}
-
 func (l *Log) term(i raftid.Index) (batch.Term, error) {
 	v := l.view()
 	switch {

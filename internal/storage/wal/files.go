@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
-	"github.com/oncemq/oncemq/internal/sys/aio"
 )
 
 // DirName is the name of the WAL's directory in the data directory.
@@ -137,9 +136,6 @@ type Writer struct {
 	file    vfs.File // nil before the first frame
 	number  int      // of file
 	buf     []byte   // aligned for BypassCache
-
-	encoded    []byte // the part of buf that has the frame of encodedFor, or nil
-	encodedFor Slot
 }
 
 // NewWriter returns a Writer for the WAL in dataDir. It does no I/O.
@@ -151,13 +147,7 @@ func NewWriter(fsys vfs.FS, dataDir string, salt Salt) *Writer {
 // frame may or may not be valid, and no later one may be acknowledged until Layout.Start has passed
 // it.
 func (w *Writer) Write(slot Slot, records []*Record) error {
-	err := w.write(slot, records)
-	w.encoded = nil
-	return frameError(slot, err)
-}
-
-func frameError(slot Slot, err error) error {
-	if err != nil {
+	if err := w.write(slot, records); err != nil {
 		return fmt.Errorf("write WAL frame %d: %w", slot.Sequence, err)
 	}
 	return nil
@@ -177,31 +167,6 @@ func (w *Writer) write(slot Slot, records []*Record) error {
 		w.number = slot.File
 	}
 
-	return vfs.WriteSynced(w.file, w.encode(slot, records), slot.Position)
-}
-
-// Start is Write for a task of an event loop. It reports whether the write has started, which needs a
-// file that is open already and a system that writes in the background. The loop then calls ended, as
-// vfs.SyncedWrite describes.
-func (w *Writer) Start(s *aio.Submitter, slot Slot, records []*Record, ended func(done bool, err error)) bool {
-	if w.file == nil || w.number != slot.File {
-		return false
-	}
-
-	return vfs.StartSynced(w.file, vfs.SyncedWrite{
-		Submitter: s,
-		Bytes:     w.encode(slot, records),
-		Offset:    slot.Position,
-		Ended:     func(done bool, err error) { ended(done, frameError(slot, err)) },
-	})
-}
-
-// encode returns the bytes of a frame. It keeps them for a Write that repeats a Start.
-func (w *Writer) encode(slot Slot, records []*Record) []byte {
-	if w.encoded != nil && w.encodedFor == slot {
-		return w.encoded
-	}
-
 	var size int64
 	for _, r := range records {
 		size += r.Size()
@@ -210,9 +175,8 @@ func (w *Writer) encode(slot Slot, records []*Record) []byte {
 	if size > int64(len(w.buf)) {
 		w.buf = vfs.AlignedBuffer(int(min(2*size, MaxFrameBytes)))
 	}
-	w.encoded = appendFrame(w.buf[:0], w.salt, slot, records)
-	w.encodedFor = slot
-	return w.encoded
+
+	return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot, records), slot.Position)
 }
 
 // Close closes the open file. The Writer stays usable.

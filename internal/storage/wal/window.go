@@ -30,9 +30,6 @@ type Window struct {
 // Size returns the number of frames that may be in flight, from 1 to MaxFramesInFlight.
 func (w *Window) Size() int { return 1 + w.extra }
 
-// Slow reports whether a frame takes so long that handing it to another thread costs little.
-func (w *Window) Slow() bool { return w.alone >= slowSync }
-
 // Spacing returns how long after the newest of the frames in flight the next should begin. Frames
 // that began together would end together, and the records in between would wait for a whole sync.
 // Half of the window needs no spacing, so that a light load never waits.
@@ -51,7 +48,7 @@ func (w *Window) Observe(slot Slot, took time.Duration, next Sequence) {
 	}
 
 	switch {
-	case !w.Slow():
+	case w.alone < slowSync:
 		// The disk is too fast for overlapping to pay.
 		w.extra = 0
 		w.score = 0

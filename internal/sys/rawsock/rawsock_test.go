@@ -30,7 +30,7 @@ func tcpPair(t *testing.T) (a, b net.Conn) {
 
 func TestTryWriteStopsAtAFullSocketAndWriteGoesOn(t *testing.T) {
 	a, b := tcpPair(t)
-	w, chunk := New(a), make([]byte, 10_007)
+	w, chunk := NewWriter(a), make([]byte, 10_007)
 	for i := range chunk {
 		chunk[i] = byte(i % 251)
 	}
@@ -50,7 +50,7 @@ func TestTryWriteStopsAtAFullSocketAndWriteGoesOn(t *testing.T) {
 			}
 		}
 	}()
-	got, err := io.ReadAll(New(b))
+	got, err := io.ReadAll(NewReader(b))
 	if want = append(want, bytes.Repeat(chunk, 11)...); err != nil || !bytes.Equal(got, want) {
 		t.Fatalf("read %d bytes, %v; want the %d written", len(got), err, len(want))
 	}
@@ -58,7 +58,7 @@ func TestTryWriteStopsAtAFullSocketAndWriteGoesOn(t *testing.T) {
 
 func TestTryWriteMoreKeepsItsPlaceInTheStream(t *testing.T) {
 	a, b := tcpPair(t)
-	w := New(a)
+	w := NewWriter(a)
 	if n := w.TryWriteMore([]byte("head")); n != 4 {
 		t.Fatalf("an empty socket took %d of 4 bytes", n)
 	}
@@ -83,14 +83,14 @@ func TestErrorsAreThoseOfPackageNet(t *testing.T) {
 		local, remote := tcpPair(t)
 		failed := make(chan error)
 		go func() {
-			_, err := New(local).Read(make([]byte, 1))
+			_, err := NewReader(local).Read(make([]byte, 1))
 			failed <- err
 		}()
 		test.cause(local, remote)
 		if err := <-failed; !errors.Is(err, test.want) {
 			t.Errorf("Read: %v, want %v", err, test.want)
 		}
-		if n, err := New(local).Write([]byte{1}); n != 0 || err == nil {
+		if n, err := NewWriter(local).Write([]byte{1}); n != 0 || err == nil {
 			t.Errorf("Write after %v = %d, %v; want an error", test.want, n, err)
 		}
 	}
@@ -98,15 +98,15 @@ func TestErrorsAreThoseOfPackageNet(t *testing.T) {
 
 func TestOtherConnectionsUseTheirOwnMethods(t *testing.T) {
 	a, b := net.Pipe()
-	w := New(a)
-	if w.Raw() != nil || w.TryWrite([]byte("no")) != 0 {
+	w := NewWriter(a)
+	if w.CanTry() || w.TryWrite([]byte("no")) != 0 {
 		t.Fatal("a pipe cannot be written without waiting")
 	}
 	go func() {
 		w.Write([]byte("yes"))
 		a.Close()
 	}()
-	if got, err := io.ReadAll(New(b)); string(got) != "yes" || err != nil {
+	if got, err := io.ReadAll(NewReader(b)); string(got) != "yes" || err != nil {
 		t.Fatalf("read %q, %v", got, err)
 	}
 }

@@ -73,7 +73,7 @@ func (s *scene) read(partition int32) (observation, error) {
 	if err != nil {
 		return o, err
 	}
-	// DescribeProducers has passed through the partition's loop, so a batch that was still
+	// DescribeProducers has passed through the partition's goroutine, so a batch that was still
 	// queued there during the first reading shows in the second.
 	again, err := s.readReplicas(partition)
 	if err == nil && !slices.Equal(again.Nodes, o.Nodes) {

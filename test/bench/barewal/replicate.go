@@ -67,7 +67,7 @@ func (f *followers) send(frame []byte, number int64) error {
 
 // receive notes a follower's responses until its connection ends.
 func (f *followers) receive(conn net.Conn) {
-	in, number := bufio.NewReader(rawsock.New(conn)), make([]byte, numberBytes)
+	in, number := bufio.NewReader(rawsock.NewReader(conn)), make([]byte, numberBytes)
 	for err := error(nil); err == nil; {
 		_, err = io.ReadFull(in, number)
 
@@ -96,7 +96,7 @@ func (f *followers) await(number int64) error {
 // follow writes all frames that have arrived from a leader at once, and then responds. It returns
 // nil when the leader disconnects.
 func (s *server) follow(conn net.Conn) error {
-	in, out := bufio.NewReaderSize(rawsock.New(conn), 64<<10), rawsock.New(conn)
+	in, out := bufio.NewReaderSize(rawsock.NewReader(conn), 64<<10), rawsock.NewWriter(conn)
 	var message []byte
 	for {
 		var err error

@@ -36,7 +36,7 @@ type server struct {
 // serve responds to all requests that have arrived on conn at once, when their batches are durable.
 // It returns nil when the client disconnects.
 func (s *server) serve(conn net.Conn) error {
-	in, out := bufio.NewReaderSize(rawsock.New(conn), 64<<10), rawsock.New(conn)
+	in, out := bufio.NewReaderSize(rawsock.NewReader(conn), 64<<10), rawsock.NewWriter(conn)
 	var frame, responses []byte
 	var last int64 // the number of the connection's latest batch
 	for {
