@@ -225,20 +225,20 @@ func (r *loadRuns) close() error {
 }
 
 // references returns the contenders that show what the machine permits.
-func (l namedLoad) references(ctx context.Context, s *session, count int) []contender {
-	switch {
-	case l.rate > 0:
-		return []contender{{bareWAL, func() (sample, error) {
+func (l namedLoad) references(ctx context.Context, s *session, count int) (all []contender) {
+	if !l.withConsumer {
+		all = append(all, contender{bareWAL, func() (sample, error) {
 			return s.withBareWAL(ctx, count, l.partitions, func(e endpoint) (sample, error) {
 				return l.cost(ctx, meter{endpoint: e}, topicName, s.cfg.duration)
 			})
-		}}}
-	case l.withRawDisk && count == 1:
-		return []contender{{rawDisk, func() (sample, error) {
-			return rawRate(ctx, s.dir, l.partitions, mib, s.cfg.duration/4, s.cfg.duration)
-		}}}
+		}})
 	}
-	return nil
+	if l.withRawDisk && count == 1 {
+		all = append(all, contender{rawDisk, func() (sample, error) {
+			return rawRate(ctx, s.dir, l.partitions, mib, s.cfg.duration/4, s.cfg.duration)
+		}})
+	}
+	return all
 }
 
 // cost measures the load on a topic, after a warm-up of half the duration. With a consumer, the
