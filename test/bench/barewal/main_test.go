@@ -5,9 +5,11 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -109,5 +111,31 @@ func TestCommitFailsWithoutAFollowersResponse(t *testing.T) {
 	}
 	if err := log.commit(number); !errors.Is(err, io.EOF) {
 		t.Errorf("commit = %v, want the end of the follower's connection", err)
+	}
+}
+
+func TestFollowerCatchesUpFromMoreThanAFrameBehind(t *testing.T) {
+	log, err := createLog(filepath.Join(t.TempDir(), "wal"), new(followers))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.file.Close()
+
+	// With an odd size, no read but the last ends between two messages.
+	const size, count = 40_001, frameBytes/40_001 + 10
+	var backlog []byte
+	for number := range uint64(count) {
+		backlog = binary.BigEndian.AppendUint32(backlog, numberBytes+size)
+		backlog = append(binary.BigEndian.AppendUint64(backlog, number+1), make([]byte, size)...)
+	}
+
+	leader, conn := net.Pipe()
+	ended := make(chan error, 1)
+	go func() { ended <- errors.Join((&server{log: log}).follow(conn), conn.Close()) }()
+	var written uint64
+	_, err = leader.Write(backlog)
+	err = errors.Join(err, binary.Read(leader, binary.BigEndian, &written), leader.Close(), <-ended)
+	if err != nil || written != count {
+		t.Errorf("the follower has written %d of %d messages: %v", written, count, err)
 	}
 }

@@ -98,6 +98,8 @@ func (f *followers) await(number int64) error {
 func (s *server) follow(conn net.Conn) error {
 	in, out := bufio.NewReaderSize(rawsock.NewReader(conn), 64<<10), rawsock.NewWriter(conn)
 	var message []byte
+	var last int64  // the number of the latest message in the log
+	var waiting int // bytes that are not written yet
 	for {
 		var err error
 		if message, err = readFrame(in, message); disconnected(err) {
@@ -108,10 +110,18 @@ func (s *server) follow(conn net.Conn) error {
 		if len(message) < numberBytes {
 			return fmt.Errorf("message of %d bytes lacks a batch number", len(message))
 		}
-		last, err := s.log.add(message[numberBytes:])
-		if err != nil {
+
+		// The leader waits for only one follower, so the other can be more than a frame behind.
+		if waiting+len(message) > frameBytes {
+			if err := s.log.commit(last); err != nil {
+				return err
+			}
+			waiting = 0
+		}
+		if last, err = s.log.add(message[numberBytes:]); err != nil {
 			return err
 		}
+		waiting += len(message)
 		if in.Buffered() > 0 {
 			continue
 		}
@@ -119,6 +129,7 @@ func (s *server) follow(conn net.Conn) error {
 		if err := s.log.commit(last); err != nil {
 			return err
 		}
+		waiting = 0
 		if _, err := out.Write(message[:numberBytes]); err != nil && !disconnected(err) {
 			return err
 		}
