@@ -31,9 +31,11 @@ var (
 	manyLoad   = load{rate: 2000, partitions: 24, producers: 50, batchBytes: 16 << 10}
 )
 
-// releaseTolerance is the fraction by which a measure of these rows may be worse than that of the
-// latest release.
-const releaseTolerance = 0.1
+// These are the fractions by which a measure may be worse than that of the latest release.
+const (
+	releaseTolerance = 0.05
+	noisyTolerance   = 0.1 // for the latencies and the peak memory of these rows
+)
 
 // threeNodesTitle begins the titles of the rows three-* and tls-*.
 const threeNodesTitle = "three nodes, "
@@ -129,12 +131,12 @@ func (b *loadSuite) targets(l namedLoad, count int) []target {
 
 	targets := []target{
 		atMost("CPU", toRelease(totalCPU), 1+releaseTolerance, releases),
-		atMost("peak memory", toRelease(peakResident), 1+releaseTolerance, releases),
+		atMost("peak memory", toRelease(peakResident), 1+noisyTolerance, releases),
 	}
 	if l.rate == 0 {
 		targets = append(targets, atLeast("throughput", toRelease(throughput), 1-releaseTolerance, releases))
 	} else {
-		targets = append(targets, atMost("p50", toRelease(p50), 1+releaseTolerance, releases), atMost("p99", toRelease(p99), 1+releaseTolerance, releases))
+		targets = append(targets, atMost("p50", toRelease(p50), 1+noisyTolerance, releases), atMost("p99", toRelease(p99), 1+noisyTolerance, releases))
 	}
 	if !b.withReferences {
 		return targets

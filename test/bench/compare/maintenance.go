@@ -61,7 +61,7 @@ func maintenanceRows(prefix string) (all []row) {
 func (w work) targets() []target {
 	const kafkas, releases = "× Kafka", "× " + latestRelease
 	besideNeighbor := atMost("p99", ratio(p99, kafka), 0.5, kafkas)
-	noWorse := atMost("p99", pairedRatio(p99, oncemq, latestRelease), 1.05, releases)
+	noWorse := atMost("p99", pairedRatio(p99, oncemq, latestRelease), 1+releaseTolerance, releases)
 
 	switch {
 	case w.name == quietWork.name, w.underQuota, w.isControl:
