@@ -60,6 +60,12 @@ func (h *host) Count(group string, outcome share.Outcome, records int64) {
 	h.counters.add(group, outcome, records)
 }
 
+// Time implements sharequeue.Host.
+func (h *host) Time() time.Time { return h.parts.Node.ClusterTime() }
+
+// Hints implements sharequeue.Host.
+func (h *host) Hints() *sharequeue.HintBudget { return h.hints }
+
 // GroupsMax implements sharequeue.Host.
 func (h *host) GroupsMax() int { return share.GroupsPerPartition }
 

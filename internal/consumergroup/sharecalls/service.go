@@ -14,7 +14,11 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/sharequeue"
 )
+
+// hintBytesMax limits the memory for the hints of all ordered queues on a node.
+const hintBytesMax = 32 << 20
 
 // Node is the node as a Service sees it. Only Refresh may block.
 type Node interface {
@@ -96,6 +100,7 @@ type Service struct {
 
 	// reads is a semaphore for the stored batches in memory.
 	reads    chan struct{}
+	hints    *sharequeue.HintBudget
 	counters counters
 	listings listings
 	ages     ages
@@ -106,7 +111,7 @@ type Service struct {
 // New registers a Service with the Hub of a node that is not open yet. No partition may get a request
 // about share groups before Start.
 func New(hub *leadercall.Hub) *Service {
-	s := &Service{hub: hub, reads: make(chan struct{}, readsMax)}
+	s := &Service{hub: hub, reads: make(chan struct{}, readsMax), hints: sharequeue.NewHintBudget(hintBytesMax)}
 	s.ages.lookups = make(chan struct{}, lookupsMax)
 	s.calls = leadercall.NewEndpoint(hub, protocol, s.execute)
 	return s

@@ -15,9 +15,9 @@ import (
 // Every form of it begins with its number and the result of Next. Only package sharestate reads the rest.
 type Deliveries string
 
-// DeliveriesBytesMax limits Deliveries. It allows 13 bytes for each unfinished record at the highest
-// share.partition.max.record.locks, and such a record needs about 6 if its neighbors are finished.
-const DeliveriesBytesMax = 128 << 10
+// DeliveriesBytesMax limits Deliveries. It allows 33 bytes for each of UnfinishedMax records. A record
+// needs about 6 if its neighbors are finished, and the head of a key about 18.
+const DeliveriesBytesMax = 4 << 20
 
 // Next returns the first offset about which d says nothing, which is 0 if d is empty.
 func (d Deliveries) Next() batch.Offset {

@@ -23,6 +23,14 @@ import (
 // GroupsPerPartition is the number of share groups that a partition keeps state for.
 const GroupsPerPartition = 100
 
+// UnfinishedMax limits the records that a group has started and not finished in a partition, such as
+// the delayed ones. In an ordered group it limits the keys. PartitionUnfinishedMax limits their sum over
+// all groups of the partition, except that each group may have Settings.MaxLocks.
+const (
+	UnfinishedMax          = 125_000
+	PartitionUnfinishedMax = 4 * UnfinishedMax
+)
+
 // Errors of a partition's leader. They may be wrapped.
 var (
 	// ErrNotLocked rejects all acknowledgments of a request for one partition (INVALID_RECORD_STATE).
@@ -63,6 +71,17 @@ func (r Range) Len() int64 { return int64(max(r.Next-r.First, 0)) }
 // Within returns the part of r that is in bounds.
 func (r Range) Within(bounds Range) Range {
 	return Range{First: max(r.First, bounds.First), Next: min(r.Next, bounds.Next)}
+}
+
+// Ranges ascend, and do not overlap.
+type Ranges []Range
+
+// Len returns the number of offsets.
+func (all Ranges) Len() (n int64) {
+	for _, r := range all {
+		n += r.Len()
+	}
+	return n
 }
 
 // DeliveryCount is how often a record has been delivered, including the present delivery. It stops at
@@ -112,6 +131,10 @@ type Settings struct {
 	ReadCommitted bool
 	// DeadLetterTopic is errors.deadletterqueue.topic.name, or empty.
 	DeadLetterTopic string
+	// Ordered is set if share.order is key, and Paused is share.paused. Both need cluster version 6.
+	Ordered, Paused bool
+	// StoresDelays is set from cluster version 6, whose frames can have the time of a failed attempt.
+	StoresDelays bool
 }
 
 // Exhausts reports whether a record has no attempt left after a number of deliveries.
@@ -123,9 +146,11 @@ func (s Settings) Exhausts(deliveries DeliveryCount) bool {
 type Backoff struct {
 	// First is share.retry.backoff.ms, and Max is share.retry.backoff.max.ms.
 	First, Max time.Duration
+	// Jitter is the fraction by which a record's delay may exceed the result of After.
+	Jitter float64
 }
 
-// After returns the delay after a number of attempts, which is at least 1.
+// After returns the shortest delay after a number of attempts, which is at least 1.
 func (b Backoff) After(attempts DeliveryCount) time.Duration {
 	return delay.Backoff(int(attempts), b.First, max(b.First, b.Max))
 }
@@ -146,7 +171,7 @@ const (
 	DeadLettered
 	// Dropped follows them instead if the group has no dead-letter topic.
 	Dropped
-	// Deleted means that retention or DeleteRecords has removed an unfinished record.
+	// Deleted means that retention, DeleteRecords or compaction has removed an unfinished record.
 	Deleted
 	// Outcomes is the number of outcomes.
 	Outcomes
@@ -165,6 +190,9 @@ type Failed struct {
 	Count DeliveryCount
 	// Cause is Rejected or Exhausted.
 	Cause Outcome
+	// Holds means that the range is one head, whose key will be held. Retries is then that of its Head.
+	Holds   bool
+	Retries uint32
 }
 
 // DeadLetters names the records whose dead letters a leader wants written.
@@ -188,4 +216,33 @@ type Progress struct {
 	Locked, DeadLetters int64
 	// Delayed is how many wait for their next attempt; see Backoff.
 	Delayed int64
+	// Held is how many are the heads of held keys, and Blocked how many wait behind those.
+	Held, Blocked int64
+	Stop          Stop
 }
+
+// Stop says why a partition delivers no new records to a group. The numbers are sent to other nodes and
+// to clients.
+type Stop uint8
+
+// The values of Stop. All but Paused are reported only while a record waits because of them.
+const (
+	Flowing Stop = iota
+	// Paused is share.paused. It also stops further attempts.
+	Paused
+	// UnfinishedLimit means that the group has reached UnfinishedMax or PartitionUnfinishedMax.
+	UnfinishedLimit
+	// DeadLetterLimit means that Settings.MaxLocks records await their dead letters.
+	DeadLetterLimit
+	// OrderChanging means that share.order has changed, and that earlier records are unfinished.
+	OrderChanging
+	// Undecodable means that the keys of a batch cannot be read.
+	Undecodable
+	// Stops is the number of values.
+	Stops
+)
+
+var stopNames = [Stops]string{"", "paused", "unfinished_limit", "dead_letter_limit", "order_changing", "undecodable"}
+
+// String returns the reason as a metric's label, which is empty for Flowing.
+func (s Stop) String() string { return stopNames[s] }

@@ -5,11 +5,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
 )
 
-// Shares is a replica's API for share groups. It is safe for concurrent use. Only Progress and Export
+// Shares is a replica's API for share groups. It is safe for concurrent use. Only the methods with a context
 // block, so the caller must limit its requests in flight. One caller's requests are handled in call
 // order. A replica that does not lead ends them with share.ErrNotLeader, possibly within the call.
 type Shares struct{ r *Replica }
@@ -88,6 +89,35 @@ func (s Shares) Progress(ctx context.Context) ([]share.Progress, error) {
 // Export is sharequeue.Leader.Export, and otherwise like Progress.
 func (s Shares) Export(ctx context.Context, group string) (share.Progress, error) {
 	return askShareLeader(ctx, s.r, func(now time.Time, l *sharequeue.Leader) share.Progress { return l.Export(now, group) })
+}
+
+// Holds is sharequeue.Leader.Holds, and otherwise like Progress.
+func (s Shares) Holds(ctx context.Context, group string, from batch.Offset, limit int) (share.Holds, error) {
+	return askShareLeader(ctx, s.r, func(_ time.Time, l *sharequeue.Leader) share.Holds { return l.Holds(group, from, limit) })
+}
+
+// Resolve is sharequeue.Leader.Resolve, and waits for its result. After share.ErrNotLeader or the
+// context's error, the resolution may still be applied. To exclude a deposed leader, call ReadIndex first.
+func (s Shares) Resolve(ctx context.Context, r share.Resolution) ([]share.Resolved, error) {
+	var resolved []share.Resolved
+	done := make(chan error, 1)
+	s.r.postShareTask(func(now time.Time, l *sharequeue.Leader) {
+		if l == nil {
+			done <- share.ErrNotLeader
+			return
+		}
+		l.Resolve(now, r, func(results []share.Resolved, err error) {
+			resolved = results
+			done <- err
+		})
+	})
+
+	select {
+	case err := <-done:
+		return resolved, err
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
 }
 
 // askShareLeader runs ask in the Leader's next step, and waits for its result.

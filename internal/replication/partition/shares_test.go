@@ -39,6 +39,10 @@ func (*testShareHost) Park(_ string, p share.Position, done func(share.Position,
 	done(p, false, nil)
 }
 
+func (*testShareHost) Time() time.Time { return time.Now() }
+
+func (*testShareHost) Hints() *sharequeue.HintBudget { return sharequeue.NewHintBudget(1 << 20) }
+
 func (*testShareHost) GroupsMax() int { return share.GroupsPerPartition }
 
 func (*testShareHost) LogLimit(string, sharedlimit.Event) {}
@@ -79,7 +83,7 @@ func (n *clusterNode) startSharedFetch(session uint64, records int, a *sharequeu
 			return done(nil, o.Err)
 		}
 		shares.Acquire(sharequeue.Acquisition{
-			Session: worker(session), Read: o.Turn, Records: []share.Range{o.Turn}, MaxRecords: records, Exact: true, Done: done,
+			Session: worker(session), Read: o.Turn, Records: o.Turn, MaxRecords: records, Exact: true, Done: done,
 		})
 		return true
 	}

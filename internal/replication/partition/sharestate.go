@@ -43,7 +43,9 @@ func (s *shares) stopLeading() {
 // writes the status, and so needs no lock.
 func (r *Replica) shareLog() sharequeue.Log {
 	s := &r.status
-	return sharequeue.Log{Start: s.LogStart, LastStable: s.LastStable, HighWatermark: s.HighWatermark, Gaps: s.Gaps}
+	return sharequeue.Log{
+		Start: s.LogStart, LastStable: s.LastStable, HighWatermark: s.HighWatermark, Compacted: s.Compaction.Target, Gaps: s.Gaps,
+	}
 }
 
 // sharePartition implements sharequeue.Partition for one Leader.

@@ -48,7 +48,7 @@ func (q *queue) acquire(now time.Time, a Acquisition) {
 
 // deliverRead locks the records of a read in their order, and finishes the gaps on the way.
 func (q *queue) deliverRead(d *delivery) {
-	gap := d.Read
+	gap := d.Read[0]
 	for _, records := range d.Records {
 		q.finishGap(share.Range{First: gap.First, Next: records.First})
 		if d.records >= int64(d.MaxRecords) || !q.deliver(d, records) {

@@ -2,6 +2,7 @@ package sharequeue
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -217,7 +218,7 @@ func TestSlowDiskCostsARecordNoAttempt(t *testing.T) {
 func TestLockLimitCountsOnlyUnfinishedRecords(t *testing.T) {
 	f := newFixture(t)
 	f.settings.MaxLocks = 10
-	wholeBatch := Acquisition{Read: offsets(0, 99), Records: []share.Range{offsets(0, 99)}, MaxRecords: 1}
+	wholeBatch := Acquisition{Read: share.Ranges{offsets(0, 99)}, Records: []share.Range{offsets(0, 99)}, MaxRecords: 1}
 	f.want(f.read(sessionID(1), wholeBatch), "offsets 0-9 (attempt 1)")
 
 	holder, other := f.fetch(sessionID(1), upTo(20)), f.fetch(sessionID(2), upTo(20))
@@ -235,7 +236,7 @@ func TestLockLimitCountsOnlyUnfinishedRecords(t *testing.T) {
 
 func TestGapsAreFinishedOnlyAsFarAsTheRecordsAreLocked(t *testing.T) {
 	f := newFixture(t)
-	read := Acquisition{Read: offsets(0, 19), Records: []share.Range{offsets(2, 4), offsets(8, 11), offset(15)}}
+	read := Acquisition{Read: share.Ranges{offsets(0, 19)}, Records: []share.Range{offsets(2, 4), offsets(8, 11), offset(15)}}
 
 	read.MaxRecords, read.Exact = 4, true
 	f.want(f.read(sessionID(1), read), "offsets 2-4 (attempt 1), offset 8 (attempt 1)")
@@ -246,14 +247,14 @@ func TestGapsAreFinishedOnlyAsFarAsTheRecordsAreLocked(t *testing.T) {
 
 	// Compaction has removed offsets 2 to 4. The locked one stays with its session.
 	f.wantAck(nil, sessionID(1), ack(share.Release, offsets(2, 3)))
-	f.want(f.read(sessionID(4), Acquisition{Read: offsets(2, 7), MaxRecords: 1}), nothing)
+	f.want(f.read(sessionID(4), Acquisition{Read: share.Ranges{offsets(2, 7)}, MaxRecords: 1}), nothing)
 	f.wantStart(4)
 }
 
 func TestReadThatProvesNothingSkipsNothing(t *testing.T) {
 	f := newFixture(t)
 	f.want(f.read(sessionID(1), Acquisition{MaxRecords: 5}), nothing)
-	f.want(f.read(sessionID(1), Acquisition{Read: offsets(10, 29), Records: []share.Range{offsets(20, 29)}, MaxRecords: 5}), nothing)
+	f.want(f.read(sessionID(1), Acquisition{Read: share.Ranges{offsets(10, 29)}, Records: []share.Range{offsets(20, 29)}, MaxRecords: 5}), nothing)
 	f.want(f.fetch(sessionID(1), upTo(5)), "offsets 0-4 (attempt 1)")
 }
 
@@ -307,7 +308,7 @@ func TestTurnEndsBeforeALongRunOfFinishedRecords(t *testing.T) {
 	f.fetch(sessionID(1), upTo(1000))
 	f.wantAck(nil, sessionID(1), ack(share.Release, offset(0)), ack(share.Accept, offsets(1, 999)))
 
-	if turn := f.fetch(sessionID(1), upTo(500)).turn; turn != offset(0) {
+	if turn := f.fetch(sessionID(1), upTo(500)).turn; !slices.Equal(turn, share.Ranges{offset(0)}) {
 		t.Errorf("the turn is %+v, want only offset 0", turn)
 	}
 }

@@ -29,6 +29,8 @@ type fixture struct {
 
 	settings    share.Settings
 	stale, full bool
+	skew        time.Duration // of the time of day
+	hints       *HintBudget
 
 	committed sharestate.State
 	// inFlight has the proposed frames, which are committed at once unless slowDisk is set.
@@ -99,6 +101,7 @@ func newFixture(t *testing.T) *fixture {
 		settings: share.Settings{LockDuration: 30 * time.Second, DeliveryLimit: 3, MaxLocks: 50},
 		position: share.Position{ID: share.StateID{1}},
 		holders:  map[uint64]*testHolder{},
+		hints:    NewHintBudget(32 << 20),
 	}
 	f.failOver()
 	return f
@@ -118,6 +121,8 @@ func (f *fixture) failOver() {
 func (f *fixture) Committed() *sharestate.State { return &f.committed }
 func (f *fixture) MetadataStale() bool          { return f.stale }
 func (f *fixture) ClaimSpace(int) bool          { return !f.full }
+func (f *fixture) Time() time.Time              { return f.now.Add(f.skew) }
+func (f *fixture) Hints() *HintBudget           { return f.hints }
 func (f *fixture) Post(task func(time.Time))    { f.tasks = append(f.tasks, task) }
 
 func (f *fixture) Settings(_ string, defaults settings.ShareDefaults) share.Settings {
@@ -260,7 +265,7 @@ type fetch struct {
 	// slow means that the fetch takes its turn and does not come back, and gone that it has ended.
 	slow, gone bool
 
-	turn     share.Range
+	turn     share.Ranges
 	heldBack bool
 	drain    time.Duration // of its invitation
 	acquired []share.Acquired
@@ -299,7 +304,7 @@ func (f *fixture) start(r *fetch) *fetch {
 
 		r.turn, r.heldBack, r.err = o.Turn, r.heldBack || o.HeldBack, o.Err
 		if o.Turn.Len() > 0 && !r.slow && !r.gone {
-			a := Acquisition{Session: r.Session, Read: o.Turn, Records: []share.Range{o.Turn}, Exact: true, Done: r.done}
+			a := Acquisition{Session: r.Session, Read: o.Turn, Records: o.Turn, Exact: true, Done: r.done}
 			a.MaxRecords = r.MaxRecords
 			a.LastAttempt = o.LastAttempt
 			f.Post(func(now time.Time) { f.leader.Acquire(now, a) })

@@ -1,6 +1,7 @@
 package sharequeue
 
 import (
+	"reflect"
 	"testing"
 	"time"
 
@@ -12,7 +13,7 @@ func TestLastAttemptIsItsSessionsOnlyLock(t *testing.T) {
 	f.lastAttempts(2)
 	f.want(f.fetch(sessionID(1), upTo(10)), "offset 0 (attempt 3)")
 
-	wholeBatch := Acquisition{Read: offsets(0, 8), Records: []share.Range{offsets(0, 8)}, MaxRecords: 9, LastAttempt: true}
+	wholeBatch := Acquisition{Read: share.Ranges{offsets(0, 8)}, Records: []share.Range{offsets(0, 8)}, MaxRecords: 9, LastAttempt: true}
 	f.want(f.read(sessionID(2), wholeBatch), "offset 1 (attempt 3)")
 
 	again := f.fetch(sessionID(1), upTo(10))
@@ -32,7 +33,7 @@ func TestWaitingLastAttemptHoldsBackNoOtherRecord(t *testing.T) {
 	f.holder(sessionID(1)).locks = 1
 	f.want(f.fetch(sessionID(1), upTo(3)), "offsets 2-4 (attempt 1)")
 
-	wholeBatch := Acquisition{Read: offsets(0, 8), Records: []share.Range{offsets(0, 8)}, MaxRecords: 9}
+	wholeBatch := Acquisition{Read: share.Ranges{offsets(0, 8)}, Records: []share.Range{offsets(0, 8)}, MaxRecords: 9}
 	f.want(f.read(sessionID(1), wholeBatch), "offsets 5-8 (attempt 1)")
 	f.want(f.fetch(sessionID(2), upTo(3)), "offset 0 (attempt 3)")
 }
@@ -101,7 +102,7 @@ func TestReservedFetchDoesNotWait(t *testing.T) {
 				return true
 			}
 			f.step(func(now time.Time) { f.leader.Fetch(now, r.Fetch) })
-			if got != (Offer{NoLastAttempt: true}) {
+			if !reflect.DeepEqual(got, Offer{NoLastAttempt: true}) {
 				t.Errorf("offer = %+v, want NoLastAttempt", got)
 			}
 		})

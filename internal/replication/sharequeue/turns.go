@@ -133,7 +133,7 @@ func (q *queue) offerTo(now time.Time, s *session, first firstRecords) (over boo
 
 func (q *queue) giveTurn(now time.Time, s *session, turn share.Range) {
 	f := s.fetch
-	if f.Offer(Offer{Turn: turn, LastAttempt: f.Mode == Reserved, ReadCommitted: q.settings.ReadCommitted}) {
+	if f.Offer(Offer{Turn: share.Ranges{turn}, LastAttempt: f.Mode == Reserved, ReadCommitted: q.settings.ReadCommitted}) {
 		q.turns.holder = s
 		q.turns.ends = now.Add(turnDuration)
 		q.wakeAt(now, q.turns.ends)

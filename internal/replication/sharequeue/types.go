@@ -82,8 +82,11 @@ type Fetch struct {
 
 // Offer is what a waiting fetch is told. One of Turn, HeldBack, Invited, NoLastAttempt and Err is set.
 type Offer struct {
-	// Turn starts at the first available offset, and ends where the fetch would have enough records.
-	Turn share.Range
+	// Turn has the offsets to read. The fetch may keep it.
+	Turn share.Ranges
+	// Secret, if it exists, asks for the keys of the turn's records. Such a turn can have more records
+	// than the fetch wants, because the leader passes over those whose key has an earlier one.
+	Secret share.Secret
 	// LastAttempt means that the turn is for a Reserved fetch.
 	LastAttempt bool
 	// ReadCommitted means that the turn must be read as a read_committed consumer would.
@@ -105,10 +108,16 @@ type Offer struct {
 type Acquisition struct {
 	Session
 	// Read is the offsets that the read has covered. It is empty if the read has found no batch.
-	Read share.Range
-	// Records has the ascending ranges of Read that hold records to deliver. None spans two batches.
-	// All other offsets of Read are finished, so the read must have proved that they have no record.
-	Records []share.Range
+	Read share.Ranges
+	// Records has the ranges of Read that hold records to deliver. None spans two batches or two ranges
+	// of Read. The other offsets of Read are finished, so the read must have proved that they have no record.
+	Records share.Ranges
+	// Secret is that of the turn. If it exists, Keys has one hash for each offset of Records.
+	Secret share.Secret
+	Keys   []share.KeyHash
+	// Undecodable, unless it is empty, has offsets of the turn that follow Read, and whose keys cannot be
+	// decoded.
+	Undecodable share.Range
 	// MaxRecords is the number of records to lock. Without Exact, the last range is locked to its end.
 	MaxRecords int
 	Exact      bool
@@ -154,6 +163,10 @@ type Host interface {
 	WriteDeadLetters(letters share.DeadLetters, done func(written batch.Offset, err error))
 	// Count adds to the node's counter for a group and an outcome.
 	Count(group string, outcome share.Outcome, records int64)
+	// Time returns the time of day, which the nodes roughly agree on.
+	Time() time.Time
+	// Hints returns the budget that all partitions of the node share.
+	Hints() *HintBudget
 }
 
 // Partition is the replica that runs a Leader. Only Post and After are called on other goroutines.
@@ -176,7 +189,9 @@ type Partition interface {
 // Log describes the offsets that a fetch can read.
 type Log struct {
 	Start, LastStable, HighWatermark batch.Offset
-	Gaps                             gaps.List
+	// Compacted is the offset below which compaction may have removed records.
+	Compacted batch.Offset
+	Gaps      gaps.List
 }
 
 // Config has what a Leader needs.

@@ -206,6 +206,10 @@ func (q *queue) Park(_ string, p share.Position, done func(share.Position, bool,
 	done(p, false, nil)
 }
 
+func (q *queue) Time() time.Time { return time.Now() }
+
+func (q *queue) Hints() *sharequeue.HintBudget { return sharequeue.NewHintBudget(1 << 20) }
+
 func (q *queue) GroupsMax() int { return share.GroupsPerPartition }
 
 func (q *queue) LogLimit(string, sharedlimit.Event) {}

@@ -42,7 +42,7 @@ type delivery struct {
 // takeTurn reads a partition, and asks for the locks of up to claim records.
 func (f *call) takeTurn(p *partition, o sharequeue.Offer, claim int) {
 	if claim < f.maxRecords { // other partitions have the rest
-		o.Turn.Next = o.Turn.First + batch.Offset(claim)
+		o.Turn[0].Next = min(o.Turn[0].Next, o.Turn[0].First+batch.Offset(claim))
 	}
 
 	if f.fetching && !f.mayReceive() {
@@ -60,7 +60,7 @@ func (f *call) takeTurn(p *partition, o sharequeue.Offer, claim int) {
 
 	a := sharequeue.Acquisition{
 		Session:     f.session.name,
-		Read:        found.read,
+		Read:        share.Ranges{found.read},
 		Records:     found.records,
 		MaxRecords:  claim,
 		Exact:       f.exact,
@@ -91,11 +91,11 @@ func (f *call) readTurn(p *partition, o sharequeue.Offer, claim int) description
 	aborted, err := f.read(p, o)
 	if p.delivery == nil {
 		f.endDelivery()
-		f.handleEmptyRead(p, o.Turn.First, err)
+		f.handleEmptyRead(p, o.Turn[0].First, err)
 		return description{}
 	}
 
-	found := describe(p.delivery.batches, aborted, o.Turn, claim, f.decompress)
+	found := describe(p.delivery.batches, aborted, o.Turn[0], claim, f.decompress)
 
 	// A turn counts offsets, not records. Among gaps, reads therefore grow beyond their turns.
 	p.readAhead = 0
@@ -114,11 +114,11 @@ func (f *call) decompress(b []byte, h batch.Header, use func(plain []byte) error
 func (f *call) read(p *partition, o sharequeue.Offer) (aborted []txnstate.Listed, err error) {
 	limit := max(min(f.bytesLeft, readBytesMax), 1)
 	work := f.c.Meter.StartWork()
-	size, err := p.leader.Shares().TurnBytes(o.Turn, limit)
+	size, err := p.leader.Shares().TurnBytes(o.Turn[0], limit)
 	work.End()
 
 	// The first batch of a response may exceed every limit, so that members always progress (KIP-74).
-	if err != nil || size > f.bytesLeft && f.reads > 0 || f.belowMinimum(p, o.Turn, size) {
+	if err != nil || size > f.bytesLeft && f.reads > 0 || f.belowMinimum(p, o.Turn[0], size) {
 		return nil, err
 	}
 
@@ -139,9 +139,9 @@ func (f *call) read(p *partition, o sharequeue.Offer) (aborted []txnstate.Listed
 
 	defer f.c.Meter.StartWork().End()
 	if o.ReadCommitted {
-		d.batches, aborted, err = p.leader.ReadStable(d.frame.Buf[:0], o.Turn.First, size)
+		d.batches, aborted, err = p.leader.ReadStable(d.frame.Buf[:0], o.Turn[0].First, size)
 	} else {
-		d.batches, err = p.leader.Read(d.frame.Buf[:0], o.Turn.First, size, false)
+		d.batches, err = p.leader.Read(d.frame.Buf[:0], o.Turn[0].First, size, false)
 	}
 
 	f.bytesLeft -= len(d.batches)

@@ -44,6 +44,12 @@ func (h *shareHost) Count(_ string, outcome share.Outcome, records int64) {
 	h.world.counts[shareOutcome(outcome)] += int(records)
 }
 
+// Time implements sharequeue.Host.
+func (h *shareHost) Time() time.Time { return time.Unix(1_700_000_000, 0).Add(h.world.now) }
+
+// Hints implements sharequeue.Host.
+func (*shareHost) Hints() *sharequeue.HintBudget { return sharequeue.NewHintBudget(1 << 10) }
+
 // Join implements sharequeue.Host.
 func (h *shareHost) Join(group string, done func(share.Reported, error)) {
 	w, q := h.world, h.queue(group)

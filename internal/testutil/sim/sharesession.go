@@ -264,8 +264,8 @@ func (r *shareRequest) read(o sharequeue.Offer) sharequeue.Acquisition {
 		return a
 	}
 
-	from := o.Turn.First
-	bytes, err := m.partition.Shares().TurnBytes(o.Turn, 256<<w.rng.IntN(6))
+	from := o.Turn[0].First
+	bytes, err := m.partition.Shares().TurnBytes(o.Turn[0], 256<<w.rng.IntN(6))
 	if m.checkReadError(from, err); err != nil {
 		return a
 	}
@@ -280,7 +280,7 @@ func (r *shareRequest) read(o sharequeue.Offer) sharequeue.Acquisition {
 
 	// The ranges are as long as batches, but the leader cannot tell that they end elsewhere.
 	k := m.spec.ledger.keyed
-	a.Read = share.Range{First: from, Next: consume(m, from, bytes, func(at batch.Offset) {
+	a.Read = share.Ranges{{First: from, Next: consume(m, from, bytes, func(at batch.Offset) {
 		switch last := len(a.Records) - 1; {
 		case m.spec.ledger.decoded && k.hidden(at) && k.records[at].part.marker == at:
 		case last >= 0 && a.Records[last].Next == at && at%maxRecords != 0:
@@ -288,7 +288,7 @@ func (r *shareRequest) read(o sharequeue.Offer) sharequeue.Acquisition {
 		default:
 			a.Records = append(a.Records, share.Range{First: at, Next: at + 1})
 		}
-	})}
+	})}}
 	return a
 }
 
