@@ -8,7 +8,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
@@ -76,7 +75,7 @@ func (c *Client) AddPartitions(ctx context.Context, set GroupSet, groups Results
 	}
 
 	shareGroups := set.filter(func(name string) bool { return groups[name].Value.Type == ShareType })
-	for name, partitions := range c.describeShareOffsets(ctx, shareGroups, kmsg.Tags{}) {
+	for name, partitions := range c.describeShareOffsets(ctx, shareGroups, shareOffsetsQuery{}) {
 		g := groups[name].Value
 		g.setSharePartitions(partitions.Value.part)
 		g.HiddenTopics = partitions.Value.hiddenTopics

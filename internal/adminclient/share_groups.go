@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -97,26 +98,69 @@ func shareGroup(g kmsg.ShareGroupDescribeResponseGroup, coordinator int32) Group
 // SharePartitions returns the partitions in which share groups have state, with their start
 // offsets, lag and locks. A partition can have an error of its own.
 func (c *Client) SharePartitions(ctx context.Context, set GroupSet) Results[string, []GroupPartition] {
-	return onlyVisible(c.describeShareOffsets(ctx, set, kmsg.Tags{}))
+	return onlyVisible(c.describeShareOffsets(ctx, set, shareOffsetsQuery{}))
 }
 
 // ExportShareGroups is SharePartitions with the groups' deliveries, if the cluster has version 6.
 func (c *Client) ExportShareGroups(ctx context.Context, set GroupSet) Results[string, []GroupPartition] {
-	var tags kmsg.Tags
-	wire.SetDeliveries(&tags, "")
-	return onlyVisible(c.describeShareOffsets(ctx, set, tags))
+	var query shareOffsetsQuery
+	wire.SetDeliveries(&query.UnknownTags, "")
+
+	results := onlyVisible(c.describeShareOffsets(ctx, set, query))
+	for name, r := range results {
+		if r.Err == nil {
+			r.Err = c.exportRest(ctx, name, query, r.Value)
+			results[name] = r
+		}
+	}
+	return results
 }
 
-type visiblePartitions = visible[[]GroupPartition]
+// exportRest replaces the partitions of a group that did not fit a response, with as many requests as
+// that takes.
+func (c *Client) exportRest(ctx context.Context, group string, query shareOffsetsQuery, list []GroupPartition) error {
+	for before := len(list) + 1; ; {
+		missing := make(map[TopicPartition]*GroupPartition)
+		for i, p := range list {
+			if errors.Is(p.Err, kerr.CoordinatorLoadInProgress) {
+				missing[TopicPartition{p.Topic, p.Partition}] = &list[i]
+			}
+		}
+		if len(missing) == 0 || len(missing) == before {
+			return nil
+		}
+		before = len(missing)
 
-// describeShareOffsets sends DescribeShareGroupOffsets requests whose groups have the tagged fields.
-func (c *Client) describeShareOffsets(ctx context.Context, set GroupSet, tags kmsg.Tags) Results[string, visiblePartitions] {
+		query.Topics = nil
+		for _, t := range ByTopic(slices.SortedFunc(maps.Keys(missing), TopicPartition.Compare)) {
+			query.Topics = append(query.Topics, kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: t.Topic, Partitions: t.Partitions})
+		}
+		r := c.describeShareOffsets(ctx, GroupSet{AnyCoordinator: {group}}, query)[group]
+		if r.Err != nil {
+			return r.Err
+		}
+
+		for _, p := range r.Value.part {
+			if asked := missing[TopicPartition{p.Topic, p.Partition}]; asked != nil {
+				*asked = p
+			}
+		}
+	}
+}
+
+type (
+	shareOffsetsQuery = kmsg.DescribeShareGroupOffsetsRequestGroup
+	visiblePartitions = visible[[]GroupPartition]
+)
+
+// describeShareOffsets sends DescribeShareGroupOffsets requests with the same query for each group.
+func (c *Client) describeShareOffsets(ctx context.Context, set GroupSet, query shareOffsetsQuery) Results[string, visiblePartitions] {
 	patient := *c
 	patient.Timeouts.Request += shareLeaderWait
 	return AskCoordinators(ctx, &patient, kmsg.ACLOperationDescribe, set, func(ctx context.Context, page []string) (Results[string, visiblePartitions], error) {
 		req := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
 		for _, name := range page {
-			req.Groups = append(req.Groups, kmsg.DescribeShareGroupOffsetsRequestGroup{GroupID: name, UnknownTags: tags})
+			req.Groups = append(req.Groups, shareOffsetsQuery{GroupID: name, Topics: query.Topics, UnknownTags: query.UnknownTags})
 		}
 
 		got := make(Results[string, visiblePartitions], len(page))

@@ -174,6 +174,9 @@ func TestOversizedMessagesAreDropped(t *testing.T) {
 	if a.transport.Notify(2, 1, make([]byte, notifyMax+1)) {
 		t.Error("Notify accepted an oversized body")
 	}
+	if a.transport.NotifyBulk(2, 1, block[:BulkBytesMax+1]) || !a.transport.NotifyBulk(2, 1, block[:BulkBytesMax]) {
+		t.Error("NotifyBulk does not accept exactly the bodies up to its limit")
+	}
 	a.transport.Send(1, []*pb.Message{appOf(1, 2, 3, block[:40*mib], block[:40*mib])})
 	if e := b.await(t, "message"); e.m.GetIndex() != 3 || len(e.m.Entries[1].Data) != 40*mib {
 		t.Error("the largest message arrived modified")

@@ -59,6 +59,10 @@ const (
 	echoBytes         = 16 // head of a ping or pong
 )
 
+// BulkBytesMax limits the body of NotifyBulk. A node below cluster version 6 closes the connection
+// after more than 1 MiB.
+const BulkBytesMax = 5 * mib
+
 // frameLimits holds the maximum head and payload size of each kind.
 var frameLimits = [kindEnd]struct{ head, payload int }{
 	kindHello:         {kib, 0},
@@ -73,7 +77,7 @@ var frameLimits = [kindEnd]struct{ head, payload int }{
 	kindMessage:       {messageHeadMax, messagePayloadMax},
 	kindSnapshot:      {messageHeadMax, 0},
 	kindChunk:         {16, chunkBytes},
-	kindNotify:        {1, notifyMax},
+	kindNotify:        {1, BulkBytesMax},
 	kindCall:          {9, callMax},
 	kindCancel:        {8, 0},
 	kindReply:         {9, callMax},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
@@ -149,4 +150,12 @@ func FuzzDecode(f *testing.F) {
 			t.Errorf("%x was accepted as %x", message, again)
 		}
 	})
+}
+
+func TestLargestReplyFitsANotification(t *testing.T) {
+	position := share.Position{ID: aState, Deliveries: share.Deliveries(strings.Repeat("x", share.DeliveriesBytesMax))}
+	message := respond(reply{position: position, gaps: make(gaps.List, gaps.Max), delayed: 1}, nil)
+	if size := len(leadercall.Route{}.AppendTo(message)); size > transport.BulkBytesMax {
+		t.Errorf("the reply has %d bytes, and the transport carries only %d", size, transport.BulkBytesMax)
+	}
 }

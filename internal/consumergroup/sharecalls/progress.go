@@ -1,6 +1,7 @@
 package sharecalls
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -14,19 +15,23 @@ const (
 	// progressTimeout limits one ShareProgress or ExportShares, and progressCalls its calls in flight to each node.
 	progressTimeout = 10 * time.Second
 	progressCalls   = 256
+	// exportCalls replaces progressCalls in ExportShares. So many of the largest replies fit a node's queue
+	// for one peer, which drops further ones.
+	exportCalls = 16
 )
 
 // ShareProgress implements request.Node.
 func (s *Service) ShareProgress(ctx context.Context, group string, partitions []metadata.PartitionID) []share.LeaderProgress {
-	return s.askLeaders(ctx, partitions, func(ctx context.Context, p metadata.PartitionID) share.LeaderProgress {
+	return s.askLeaders(ctx, partitions, progressCalls, func(ctx context.Context, p metadata.PartitionID) share.LeaderProgress {
 		return s.askLeader(ctx, request{op: opProgress, to: p, group: group})
 	})
 }
 
 // ExportShares implements request.Node.
 func (s *Service) ExportShares(ctx context.Context, group string, partitions []metadata.PartitionID, reserve func(bytes int) error) []share.LeaderProgress {
-	return s.askLeaders(ctx, partitions, func(ctx context.Context, p metadata.PartitionID) share.LeaderProgress {
-		if err := s.parts.Node.Topics().Version().Require(metadata.Version6); err != nil {
+	return s.askLeaders(ctx, partitions, exportCalls, func(ctx context.Context, p metadata.PartitionID) share.LeaderProgress {
+		// Once the response is full, no leader should encode deliveries for it.
+		if err := cmp.Or(s.parts.Node.Topics().Version().Require(metadata.Version6), reserve(0)); err != nil {
 			return share.LeaderProgress{Err: err}
 		}
 
@@ -39,7 +44,7 @@ func (s *Service) ExportShares(ctx context.Context, group string, partitions []m
 }
 
 // askLeaders returns the result of ask for each partition, within progressTimeout.
-func (s *Service) askLeaders(ctx context.Context, partitions []metadata.PartitionID,
+func (s *Service) askLeaders(ctx context.Context, partitions []metadata.PartitionID, callsPerNode int,
 	ask func(context.Context, metadata.PartitionID) share.LeaderProgress,
 ) []share.LeaderProgress {
 	ctx, cancel := context.WithTimeoutCause(ctx, progressTimeout, leadercall.ErrTimeout)
@@ -48,7 +53,7 @@ func (s *Service) askLeaders(ctx context.Context, partitions []metadata.Partitio
 	defer stop()
 
 	results := make([]share.LeaderProgress, len(partitions))
-	s.forEachLeader(partitions, progressCalls, func(i int) { results[i] = ask(ctx, partitions[i]) })
+	s.forEachLeader(partitions, callsPerNode, func(i int) { results[i] = ask(ctx, partitions[i]) })
 	return results
 }
 

@@ -50,3 +50,29 @@ func TestDeliveriesMustFitABatchOfTheCoordinator(t *testing.T) {
 	s.store.SetBatchLimit(share.DeliveriesBytesMax)
 	s.wantErr(s.importDeliveries(largest), store.ErrMetadataTooLarge)
 }
+
+func TestDeliveriesHaveALimitOfTheirOwn(t *testing.T) {
+	const fitting = store.DeliveriesBytesMax / share.DeliveriesBytesMax
+	s := newShard(t)
+	s.createTopic("wide", fitting+1)
+	largest := share.Deliveries(strings.Repeat("x", share.DeliveriesBytesMax))
+	put := func(index int32, d share.Deliveries) error {
+		offsets := s.commitOf("wide", index, 3)
+		offsets[0].Share.Deliveries = d
+		rows, err := s.AlterOffsets(s.now, "g", offsets)
+		s.store.TakeRecords()
+		return cmp.Or(append(rows, err)...)
+	}
+
+	for index := range int32(fitting) {
+		s.wantErr(put(index, largest), nil)
+	}
+	s.wantErr(put(fitting, "x"), store.ErrMetadataTooLarge)
+	if usage := s.store.Usage(); usage > 0.01 {
+		t.Errorf("deliveries take %.2f of the room for other groups", usage)
+	}
+
+	s.wantErr(put(0, largest), nil)
+	s.wantErr(put(0, ""), nil)
+	s.wantErr(put(fitting, largest), nil)
+}

@@ -1,6 +1,9 @@
 package store
 
-import "github.com/oncemq/oncemq/internal/base/sharedlimit"
+import (
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
 
 // All groups of a Store share its limits. So that one principal cannot stop the groups of all others,
 // each group's size counts for its owner, and small owners may exceed the limits.
@@ -16,6 +19,9 @@ const (
 	softLimitBytes = StateBytesMax / 2
 	// hardLimitBytes also stops small owners. Every owner is small again after a load.
 	hardLimitBytes = StateBytesMax + softLimitBytes
+	// DeliveriesBytesMax limits the deliveries of all positions. They do not count toward the other limits,
+	// so that a few large queues cannot stop the other groups of a standby or a restored cluster.
+	DeliveriesBytesMax = 32 * share.DeliveriesBytesMax
 	// groupBytes is the approximate size of an empty group.
 	groupBytes = 1 << 10
 )
@@ -26,6 +32,7 @@ type usage struct {
 	owners           map[string]string // of the groups in byGroup that have one
 	caller           string            // see SetCaller
 	rejections       []Rejection       // for TakeRejections
+	deliveries       int               // of all positions, which the ledgers leave out
 }
 
 // Rejection is a request that a limit of all groups has stopped.
@@ -71,6 +78,12 @@ func (s *Store) Account(group string, records, memory int) {
 	case bytes > 0:
 		s.Owner(group)
 	}
+}
+
+// accountOffset is Account for a change of an offset's record, of whose bytes some are deliveries.
+func (s *Store) accountOffset(group string, record int64, deliveries int) {
+	s.usage.deliveries += deliveries
+	s.Account(group, int(record), -deliveries)
 }
 
 // Bytes returns the approximate total size of LiveRecords.

@@ -27,9 +27,6 @@ type Offset struct {
 	Lifetime    Lifetime
 }
 
-// textBytes returns the size of the fields whose length varies.
-func (o Offset) textBytes() int { return len(o.Metadata) + len(o.Share.Deliveries) }
-
 // timedOffset is an Offset with the time of its commit.
 type timedOffset struct {
 	Offset
@@ -100,7 +97,7 @@ func (s *Store) commitOffset(gr *group, p Partition, o timedOffset, counter int6
 func (s *Store) canStore(group string, c Commit) bool {
 	if gr := s.groups[group]; gr != nil {
 		if old, ok := gr.offsets[c.Topic][c.Index]; ok {
-			return c.textBytes() <= old.textBytes() || s.fits(group, StateBytesMax)
+			return len(c.Metadata) <= len(old.Metadata) || s.fits(group, StateBytesMax)
 		}
 	}
 	return s.fits(group, softLimitBytes)
@@ -152,7 +149,7 @@ func (s *Store) putOffset(gr *group, p Partition, o timedOffset) {
 	}
 
 	gr.lastCommit = later(gr.lastCommit, o.committed)
-	s.Account(gr.name, int(more), 0)
+	s.accountOffset(gr.name, more, len(o.Share.Deliveries)-len(old.Share.Deliveries))
 	topic[p.Index] = o
 }
 
@@ -163,7 +160,7 @@ func (s *Store) removeOffset(gr *group, p Partition) bool {
 	if !ok {
 		return false
 	}
-	s.Account(gr.name, -int(offsetBytes(gr.name, p, old)), 0)
+	s.accountOffset(gr.name, -offsetBytes(gr.name, p, old), -len(old.Share.Deliveries))
 	gr.offsetCount--
 	s.countTopic(Topic{p.Topic, old.TopicID}, -1)
 	delete(topic, p.Index)

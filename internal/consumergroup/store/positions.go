@@ -117,14 +117,22 @@ func (s *Store) CanStorePosition(group string, p Partition) bool {
 	return s.canStore(group, Commit{Partition: p})
 }
 
-// CheckDeliveries returns an error unless the limits allow PutPosition for a position with deliveries.
+var errDeliveriesLimit = fmt.Errorf("%w: the coordinator holds at most %d MiB of deliveries", ErrMetadataTooLarge, DeliveriesBytesMax>>20)
+
+// CheckDeliveries returns an error unless the limits allow the deliveries of a position. Replacing
+// deliveries with no larger ones always fits.
 func (s *Store) CheckDeliveries(group string, c Commit) error {
 	const headerBytes = 256 // of the batch, the record and its tagged fields
+	more := len(c.Share.Deliveries)
+	if gr := s.groups[group]; gr != nil {
+		more -= len(gr.offsets[c.Topic][c.Index].Share.Deliveries)
+	}
+
 	switch {
 	case c.RecordBytes(group)+headerBytes > s.BatchLimit():
 		return ErrMetadataTooLarge
-	case !s.canStore(group, c):
-		return ErrStateLimit
+	case more > 0 && s.usage.deliveries+more > DeliveriesBytesMax:
+		return errDeliveriesLimit
 	}
 	return nil
 }

@@ -111,7 +111,7 @@ func offsetRecord(group string, p Partition, o timedOffset) Record {
 
 // offsetBytes returns the approximate size of an offset's record.
 func offsetBytes(group string, p Partition, o timedOffset) int64 {
-	size := 50 + len(group) + len(p.Topic) + o.textBytes()
+	size := 50 + len(group) + len(p.Topic) + len(o.Metadata) + len(o.Share.Deliveries)
 	if o.Share.Exists() {
 		size += shareBytes
 	}

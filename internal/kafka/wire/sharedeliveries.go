@@ -5,9 +5,10 @@ import "github.com/twmb/franz-go/pkg/kmsg"
 // deliveriesTag is a OnceMQ tagged field that carries a share.Deliveries, from cluster version 6. Other
 // brokers ignore it.
 //
-// In a group of a DescribeShareGroupOffsets request it is empty, and asks for the deliveries. That group
-// must not list topics. Each partition of the response then has the field, unless it has an error. In a
-// partition of an AlterShareGroupOffsets request, only the copier of mirrors may send it.
+// In a group of a DescribeShareGroupOffsets request it is empty, and asks for the deliveries. Each
+// partition of the response then has the field or an error, which is COORDINATOR_LOAD_IN_PROGRESS if the
+// response is full. In a partition of an AlterShareGroupOffsets request, only the copier of mirrors may
+// send it.
 const deliveriesTag = 20331
 
 // DeliveriesTagBytes is the most that the tagged field adds to the size of its deliveries.

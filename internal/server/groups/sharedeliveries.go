@@ -17,38 +17,29 @@ import (
 // This file has what the APIs for a share group's offsets do with its deliveries. The copier of mirrors
 // reads those on the source, and stores them with the start offsets on the destination.
 
-// exportBytesMax limits the deliveries in one response.
-const exportBytesMax = 32 << 20
+// exportBytesMax limits the deliveries in one response. The client asks again for the partitions that
+// did not fit.
+const exportBytesMax = 8 * share.DeliveriesBytesMax
 
-// exportBudget counts the bytes of the deliveries that a request has gathered.
-type exportBudget struct{ used atomic.Int64 }
+// exportBudget counts the bytes of the deliveries that a request has gathered. It is safe for concurrent
+// use.
+type exportBudget struct{ asked, granted atomic.Int64 }
 
-// export is the part of an exportBudget that one group uses. Its methods may be called concurrently.
-type export struct {
-	budget *exportBudget
-	used   atomic.Int64
-	full   atomic.Bool
-}
-
-// newExport returns nil unless a query asks for deliveries, and can have them. A list of topics could
-// repeat one partition's deliveries many times.
-func (b *exportBudget) newExport(q *shareOffsetsQuery, version metadata.Version) *export {
-	if _, asks := wire.DeliveriesOf(&q.UnknownTags); !asks || q.Topics != nil || version < metadata.Version6 {
+// forQuery returns b if a query asks for deliveries and can have them, and otherwise nil.
+func (b *exportBudget) forQuery(q *shareOffsetsQuery, version metadata.Version) *exportBudget {
+	if _, asks := wire.DeliveriesOf(&q.UnknownTags); !asks || version < metadata.Version6 {
 		return nil
 	}
-	return &export{budget: b}
+	return b
 }
 
-// reserve returns coordinator.ErrResponseFull unless the response has room for more deliveries.
-func (e *export) reserve(bytes int) error {
-	e.used.Add(int64(bytes))
-	if e.budget.used.Add(int64(bytes)) > exportBytesMax && bytes > 0 {
-		e.full.Store(true)
-	}
-	if e.full.Load() {
-		e.budget.used.Add(-e.used.Swap(0)) // the group fails, and leaves its room to the others
+// reserve returns coordinator.ErrResponseFull unless the response has room for more deliveries. After
+// that, it fails for any size.
+func (b *exportBudget) reserve(bytes int) error {
+	if b.asked.Add(int64(bytes)) > exportBytesMax {
 		return coordinator.ErrResponseFull
 	}
+	b.granted.Add(int64(bytes))
 	return nil
 }
 

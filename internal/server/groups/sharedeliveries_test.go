@@ -3,10 +3,12 @@ package groups_test
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/share"
@@ -44,13 +46,16 @@ func (s *shareClient) importDeliveries(clientID, topic, deliveries string) strin
 	return codeName(resp.Topics[0].Partitions[0].ErrorCode)
 }
 
-// export returns the deliveries of the first partition, "untold", or the name of the group's error.
-func (s *shareClient) export(topics ...kmsg.DescribeShareGroupOffsetsRequestGroupTopic) string {
+func (s *shareClient) exportRows(topics ...kmsg.DescribeShareGroupOffsetsRequestGroupTopic) kmsg.DescribeShareGroupOffsetsResponseGroup {
 	query := kmsg.DescribeShareGroupOffsetsRequestGroup{GroupID: "s", Topics: topics}
 	wire.SetDeliveries(&query.UnknownTags, "")
 	req := &kmsg.DescribeShareGroupOffsetsRequest{Version: 1, Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{query}}
+	return kafkatest.Ask[*kmsg.DescribeShareGroupOffsetsResponse](s.c, req).Groups[0]
+}
 
-	g := kafkatest.Ask[*kmsg.DescribeShareGroupOffsetsResponse](s.c, req).Groups[0]
+// export returns the deliveries of the first partition, "untold", or the name of the group's error.
+func (s *shareClient) export(topics ...kmsg.DescribeShareGroupOffsetsRequestGroupTopic) string {
+	g := s.exportRows(topics...)
 	if g.ErrorCode != 0 {
 		return codeName(g.ErrorCode)
 	}
@@ -72,7 +77,7 @@ func TestOnlyTheCopierSetsDeliveries(t *testing.T) {
 		s.want(s.importDeliveries(adminapi.CopierClientID, "copy", someDeliveries), "NONE")
 		s.want(s.offsets(), "copy/0: start 3, lag 2, locked 0, dead letters 0")
 		s.want(s.export(), someDeliveries)
-		s.want(s.export(kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: "copy", Partitions: []int32{0}}), "untold")
+		s.want(s.export(kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: "copy", Partitions: []int32{0}}), someDeliveries)
 	})
 }
 
@@ -86,10 +91,11 @@ func TestDeliveriesNeedClusterVersion6(t *testing.T) {
 	})
 }
 
-func TestDeliveriesOfAResponseAreLimited(t *testing.T) {
+// A response has room for eight of the largest deliveries, and the client asks again for the others.
+func TestDeliveriesBeyondOneResponseAreExportedInPages(t *testing.T) {
 	runShares(t, func(s *shareClient) {
 		s.finalize()
-		const partitions = 257
+		const partitions = 9
 		largest := share.Position{ID: share.StateID{1}, Deliveries: share.Deliveries(strings.Repeat("x", share.DeliveriesBytesMax))}
 
 		s.Node.AddTopic("wide", partitions)
@@ -100,6 +106,20 @@ func TestDeliveriesOfAResponseAreLimited(t *testing.T) {
 			s.Node.Shares[fakenode.Key{Topic: kafkatest.TopicID("wide"), Index: i}] = share.LeaderProgress{Progress: share.Progress{Position: largest}}
 			s.Node.Mu.Unlock()
 		}
-		s.want(s.export(), "COORDINATOR_LOAD_IN_PROGRESS")
+		repeated := kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: "wide", Partitions: make([]int32, 1000)}
+		s.want(codeName(s.exportRows(repeated).Topics[0].Partitions[8].ErrorCode), "COORDINATOR_LOAD_IN_PROGRESS")
+
+		client := s.FranzClient(s.t)
+		defer client.Close()
+		groups := adminclient.GroupSet{adminclient.AnyCoordinator: {"s"}}
+		exported := adminclient.New(client, adminclient.Timeouts{Request: time.Minute}).ExportShareGroups(s.t.Context(), groups)["s"]
+		if exported.Err != nil || len(exported.Value) != partitions {
+			s.t.Fatalf("exported %d partitions with the error %v, want %d", len(exported.Value), exported.Err, partitions)
+		}
+		for _, p := range exported.Value {
+			if p.Deliveries == nil || len(*p.Deliveries) != share.DeliveriesBytesMax {
+				s.t.Errorf("partition %d lacks its deliveries: %v", p.Partition, p.Err)
+			}
+		}
 	})
 }

@@ -2,6 +2,7 @@ package groups
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -23,8 +24,11 @@ type (
 	shareOffsetsPartition = kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition
 )
 
-// msgNoProgress accompanies the coordinator's start offset, which may be out of date.
-const msgNoProgress = "the partition's leader did not respond"
+// These messages accompany the coordinator's start offset, which may be out of date.
+const (
+	msgNoProgress = "the partition's leader did not respond"
+	msgNoRoom     = "response too large, ask again"
+)
 
 // DescribeShareGroupOffsets handles DescribeShareGroupOffsets v0-1. As in Kafka, a partition without
 // an offset has the start offset -1 and no error, even if it or the group does not exist.
@@ -59,16 +63,13 @@ func (h *Handler) DescribeShareGroupOffsets(c *request.Call, req *kmsg.DescribeS
 	defer cancel()
 	var budget exportBudget
 	request.ParallelReads(len(groups), func(i int) {
-		exported := budget.newExport(&req.Groups[i], find.View.Version())
+		exported := budget.forQuery(&req.Groups[i], find.View.Version())
 		h.addProgress(ctx, req.Groups[i].GroupID, groups[i].started, exported)
-		if exported != nil && exported.full.Load() {
-			groups[i] = describedOffsets{failure: h.rowErrorOf(coordinator.ErrResponseFull)}
-		}
 		if req.Groups[i].Topics == nil {
 			groups[i].dropBlankRows()
 		}
 	})
-	size += responseSize(budget.used.Load())
+	size += responseSize(budget.granted.Load())
 
 	resp := kmsg.NewPtrDescribeShareGroupOffsetsResponse()
 	return request.ReplyRows(c, int(size), resp, &resp.Groups, len(groups), func(i int) kmsg.DescribeShareGroupOffsetsResponseGroup {
@@ -203,7 +204,7 @@ func (g *describedOffsets) dropBlankRows() {
 // bytes returns an upper bound on the encoded size of the topics, with what addProgress may add apart
 // from deliveries.
 func (g *describedOffsets) bytes() int {
-	size := len(g.started) * max(wire.ShareLocksBytes+wire.DeliveriesTagBytes, len(msgNoProgress))
+	size := len(g.started) * max(wire.ShareLocksBytes+wire.DeliveriesTagBytes, len(msgNoProgress), len(msgNoRoom))
 	for _, t := range g.topics {
 		size += shareTopicBytes + len(t.Topic)
 		for _, p := range t.Partitions {
@@ -215,7 +216,7 @@ func (g *describedOffsets) bytes() int {
 
 // addProgress asks the leaders of the partitions, and completes their rows. It adds the deliveries
 // unless exported is nil.
-func (h *Handler) addProgress(ctx context.Context, group string, partitions []startedPartition, exported *export) {
+func (h *Handler) addProgress(ctx context.Context, group string, partitions []startedPartition, exported *exportBudget) {
 	if len(partitions) == 0 {
 		return
 	}
@@ -240,16 +241,25 @@ func (h *Handler) addProgress(ctx context.Context, group string, partitions []st
 
 		row.StartOffset = int64(progress.Start)
 		row.LeaderEpoch = h.Node.Leadership(p.topic, row.Partition).Epoch
-		if leader.Err != nil {
+
+		// Only a leader's deliveries are reserved yet.
+		err := leader.Err
+		if err == nil && exported != nil && progress.ID != leader.ID {
+			err = exported.reserve(len(progress.Deliveries))
+		}
+
+		switch {
+		case errors.Is(err, coordinator.ErrResponseFull):
+			row.ErrorCode, row.ErrorMessage = rowError{errcode.CoordinatorLoadInProgress, msgNoRoom}.fields()
+			continue
+		case err != nil:
 			row.ErrorCode, row.ErrorMessage = rowError{errcode.LeaderNotAvailable, msgNoProgress}.fields()
 			continue
 		}
 
 		row.Lag = progress.Lag
 		wire.SetShareLocks(row, wire.ShareLocks{Locked: progress.Locked, DeadLetters: progress.DeadLetters, Delayed: progress.Delayed})
-
-		// Only a leader's deliveries are reserved yet.
-		if exported != nil && (progress.ID == leader.ID || exported.reserve(len(progress.Deliveries)) == nil) {
+		if exported != nil {
 			wire.SetDeliveries(&row.UnknownTags, string(progress.Deliveries))
 		}
 	}

@@ -38,6 +38,7 @@ type Node interface {
 	ShareDefaults(ctx context.Context, groups []string) map[string]settings.ShareDefaults
 	// ExportShares is ShareProgress with the group's deliveries, and needs cluster version 6. It passes
 	// the size of each result's deliveries to reserve, concurrently. An error of that replaces the result.
+	// It also reserves 0 bytes before it asks a leader.
 	ExportShares(ctx context.Context, group string, partitions []metadata.PartitionID, reserve func(bytes int) error) []share.LeaderProgress
 }
 
