@@ -21,9 +21,9 @@ import (
 // did not fit.
 const exportBytesMax = 8 * share.DeliveriesBytesMax
 
-// exportBudget counts the bytes of the deliveries that a request has gathered. It is safe for concurrent
-// use.
-type exportBudget struct{ asked, granted atomic.Int64 }
+// exportBudget limits the deliveries that a request gathers from leaders, and those in its response.
+// They differ where the coordinator has a newer state than a leader.
+type exportBudget struct{ gathered, included byteBudget }
 
 // forQuery returns b if a query asks for deliveries and can have them, and otherwise nil.
 func (b *exportBudget) forQuery(q *shareOffsetsQuery, version metadata.Version) *exportBudget {
@@ -33,9 +33,12 @@ func (b *exportBudget) forQuery(q *shareOffsetsQuery, version metadata.Version) 
 	return b
 }
 
-// reserve returns coordinator.ErrResponseFull unless the response has room for more deliveries. After
-// that, it fails for any size.
-func (b *exportBudget) reserve(bytes int) error {
+// byteBudget grants up to exportBytesMax. It is safe for concurrent use.
+type byteBudget struct{ asked, granted atomic.Int64 }
+
+// reserve returns coordinator.ErrResponseFull unless there is room for more bytes. After that, it fails
+// for any size.
+func (b *byteBudget) reserve(bytes int) error {
 	if b.asked.Add(int64(bytes)) > exportBytesMax {
 		return coordinator.ErrResponseFull
 	}

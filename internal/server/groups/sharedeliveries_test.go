@@ -91,35 +91,56 @@ func TestDeliveriesNeedClusterVersion6(t *testing.T) {
 	})
 }
 
+// wideExport returns how many partitions of the topic wide a client gets with deliveries of a size.
+func (s *shareClient) wideExport(size int) (partitions int) {
+	client := s.FranzClient(s.t)
+	defer client.Close()
+
+	groups := adminclient.GroupSet{adminclient.AnyCoordinator: {"s"}}
+	for _, p := range adminclient.New(client, adminclient.Timeouts{Request: time.Minute}).ExportShareGroups(s.t.Context(), groups)["s"].Value {
+		if p.Deliveries != nil && len(*p.Deliveries) == size {
+			partitions++
+		}
+	}
+	return partitions
+}
+
 // A response has room for eight of the largest deliveries, and the client asks again for the others.
 func TestDeliveriesBeyondOneResponseAreExportedInPages(t *testing.T) {
 	runShares(t, func(s *shareClient) {
-		s.finalize()
 		const partitions = 9
-		largest := share.Position{ID: share.StateID{1}, Deliveries: share.Deliveries(strings.Repeat("x", share.DeliveriesBytesMax))}
+		s.finalize()
+		topic := s.Node.AddTopic("wide", partitions)
+		largest := share.Deliveries(strings.Repeat("x", share.DeliveriesBytesMax))
+		setLeader := func(index int32, id share.StateID) {
+			s.Node.Mu.Lock()
+			defer s.Node.Mu.Unlock()
+			position := share.Position{ID: id, Deliveries: largest}
+			s.Node.Shares[fakenode.Key{Topic: topic.ID, Index: index}] = share.LeaderProgress{Progress: share.Progress{Position: position}}
+		}
 
-		s.Node.AddTopic("wide", partitions)
+		// The states of leaders that have missed a reset use up the room without being sent.
 		for i := range int32(partitions) {
 			s.alter(i, 0, "wide")
 			<-s.events
-			s.Node.Mu.Lock()
-			s.Node.Shares[fakenode.Key{Topic: kafkatest.TopicID("wide"), Index: i}] = share.LeaderProgress{Progress: share.Progress{Position: largest}}
-			s.Node.Mu.Unlock()
+			setLeader(i, share.StateID{1})
 		}
+		if got := s.wideExport(0); got != partitions {
+			s.t.Errorf("%d partitions have the coordinator's position, want %d", got, partitions)
+		}
+
+		for i := range int32(partitions) {
+			stored, err := s.Coordinator.ReportShare(s.t.Context(), share.Report{Group: "s", Topic: topic.ID, Partition: i})
+			if err != nil {
+				s.t.Fatal(err)
+			}
+			setLeader(i, stored.ID)
+		}
+		if got := s.wideExport(len(largest)); got != partitions {
+			s.t.Errorf("%d partitions have their leader's deliveries, want %d", got, partitions)
+		}
+
 		repeated := kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: "wide", Partitions: make([]int32, 1000)}
 		s.want(codeName(s.exportRows(repeated).Topics[0].Partitions[8].ErrorCode), "COORDINATOR_LOAD_IN_PROGRESS")
-
-		client := s.FranzClient(s.t)
-		defer client.Close()
-		groups := adminclient.GroupSet{adminclient.AnyCoordinator: {"s"}}
-		exported := adminclient.New(client, adminclient.Timeouts{Request: time.Minute}).ExportShareGroups(s.t.Context(), groups)["s"]
-		if exported.Err != nil || len(exported.Value) != partitions {
-			s.t.Fatalf("exported %d partitions with the error %v, want %d", len(exported.Value), exported.Err, partitions)
-		}
-		for _, p := range exported.Value {
-			if p.Deliveries == nil || len(*p.Deliveries) != share.DeliveriesBytesMax {
-				s.t.Errorf("partition %d lacks its deliveries: %v", p.Partition, p.Err)
-			}
-		}
 	})
 }

@@ -69,7 +69,7 @@ func (h *Handler) DescribeShareGroupOffsets(c *request.Call, req *kmsg.DescribeS
 			groups[i].dropBlankRows()
 		}
 	})
-	size += responseSize(budget.granted.Load())
+	size += responseSize(budget.included.granted.Load())
 
 	resp := kmsg.NewPtrDescribeShareGroupOffsetsResponse()
 	return request.ReplyRows(c, int(size), resp, &resp.Groups, len(groups), func(i int) kmsg.DescribeShareGroupOffsetsResponseGroup {
@@ -229,7 +229,7 @@ func (h *Handler) addProgress(ctx context.Context, group string, partitions []st
 	if exported == nil {
 		leaders = h.Node.ShareProgress(ctx, group, ids)
 	} else {
-		leaders = h.Node.ExportShares(ctx, group, ids, exported.reserve)
+		leaders = h.Node.ExportShares(ctx, group, ids, exported.gathered.reserve)
 	}
 
 	for i, leader := range leaders {
@@ -242,10 +242,9 @@ func (h *Handler) addProgress(ctx context.Context, group string, partitions []st
 		row.StartOffset = int64(progress.Start)
 		row.LeaderEpoch = h.Node.Leadership(p.topic, row.Partition).Epoch
 
-		// Only a leader's deliveries are reserved yet.
 		err := leader.Err
-		if err == nil && exported != nil && progress.ID != leader.ID {
-			err = exported.reserve(len(progress.Deliveries))
+		if err == nil && exported != nil {
+			err = exported.included.reserve(len(progress.Deliveries))
 		}
 
 		switch {
