@@ -31,6 +31,14 @@ const (
 	ShareFetchRecordsSetting = "share.fetch.max.records"
 )
 
+// The settings that order and pause a share group's deliveries. Both need cluster version 6.
+const (
+	ShareOrderSetting  = "share.order"
+	SharePausedSetting = "share.paused"
+	// OrderByKey is the value of ShareOrderSetting for an ordered queue.
+	OrderByKey = "key"
+)
+
 // ShareDeliveriesSetting limits the attempts at a record. UnlimitedDeliveries is its value for no limit,
 // which needs cluster version 6.
 const (
@@ -48,6 +56,8 @@ type ShareOptions struct {
 	Backoff         time.Duration // share.retry.backoff.ms
 	BackoffMax      time.Duration // share.retry.backoff.max.ms
 	FetchRecords    int           // share.fetch.max.records
+	Ordered         bool          // share.order is key
+	Paused          bool          // share.paused
 	Reset           OffsetReset   // share.auto.offset.reset
 	ReadCommitted   bool          // share.isolation.level
 	NoRenewal       bool          // share.renew.acknowledge.enable is false
@@ -73,9 +83,13 @@ var shareOptionSettings = []Setting{
 		putOffsetReset},
 	{shareIsolationSetting, text, "read_committed", 0, 0, dynamic, "", "read_committed: a share group skips aborted records, and waits for open transactions.",
 		func(v *Values, n int64) { v.Share.ReadCommitted = n == 1 }},
+	{ShareOrderSetting, text, "none", 0, 0, dynamic, "", "key: a share group gets the records of each record key in a partition one at a time, in order. A record that is rejected or fails its last attempt then holds its key until an operator retries or skips it. A change takes effect in a partition once the records that the group has started there are finished. It needs cluster version 6.",
+		func(v *Values, n int64) { v.Share.Ordered = n == 1 }},
+	{SharePausedSetting, boolean, "false", 0, 0, dynamic, "", "Whether deliveries to a share group are stopped. Its members can still acknowledge the records that they have, and the other records use up no attempts. It needs cluster version 6.",
+		func(v *Values, n int64) { v.Share.Paused = n == 1 }},
 	{"share.renew.acknowledge.enable", boolean, "true", 0, 0, dynamic, "", "Whether the members of a share group may renew their locks.",
 		func(v *Values, n int64) { v.Share.NoRenewal = n == 0 }},
-	{ShareBackoffSetting, integer, "5000", 0, math.MaxInt32, dynamic, "", "Delay before a released or expired record is delivered again. It doubles after each further attempt. Other records are delivered meanwhile.",
+	{ShareBackoffSetting, integer, "5000", 0, math.MaxInt32, dynamic, "", "Delay before a released or expired record is delivered again. It doubles after each further attempt, and each record waits up to a fifth longer, so that the records of an outage do not all return at once. Other records are delivered meanwhile.",
 		putDuration(func(v *Values) *time.Duration { return &v.Share.Backoff }, time.Millisecond)},
 	{ShareBackoffMaxSetting, integer, "300000", 1, math.MaxInt32, dynamic, "", "Limit up to which the delay of share.retry.backoff.ms doubles. At or below that setting, every delay is the same as the first.",
 		putDuration(func(v *Values) *time.Duration { return &v.Share.BackoffMax }, time.Millisecond)},

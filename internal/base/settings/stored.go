@@ -90,5 +90,11 @@ func Load(stored map[string]string) map[string]string {
 // NeedsVersion6 reports whether the metadata may store a canonical value only from that cluster
 // version on. A node without it would ignore the value.
 func (s Setting) NeedsVersion6(value string) bool {
-	return s.Name == KeysMaxSetting && value == s.Default || s.Name == ShareDeliveriesSetting && value == "-1"
+	switch s.Name {
+	case KeysMaxSetting:
+		return value == s.Default
+	case ShareDeliveriesSetting:
+		return value == "-1"
+	}
+	return s.Name == ShareOrderSetting || s.Name == SharePausedSetting
 }

@@ -33,6 +33,7 @@ var choices = map[string][]string{
 	migrationPolicy:              {MigrateBoth: "bidirectional", MigrateUp: "upgrade", MigrateDown: "downgrade", MigrateNever: "disabled"},
 	SequenceReuseSetting:         {"acknowledge", "reject"},
 	shareIsolationSetting:        {"read_uncommitted", "read_committed"},
+	ShareOrderSetting:            {"none", OrderByKey},
 	"replica.selector.class":     {rackAwareSelector, "org.apache.kafka.common.replica.LeaderSelector"},
 	"replica.balance":            {BalanceOff: "off", BalanceOnJoin: "join", BalanceAlways: "always"},
 }

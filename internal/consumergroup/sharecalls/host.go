@@ -50,6 +50,7 @@ func (h *host) Settings(group string, defaults settings.ShareDefaults) share.Set
 	found, ok := h.cached[key]
 	if !ok {
 		found = share.ConfigOf(broker, view.ShareSettings(group, defaults)).Settings
+		found.StoresDelays = view.Version() >= metadata.Version6
 		h.cached[key] = found
 	}
 	return found

@@ -36,6 +36,8 @@ func ConfigOf(broker *settings.Values, own map[string]string) Config {
 			MaxLocks:        v.ShareLocks,
 			ReadCommitted:   v.Share.ReadCommitted,
 			DeadLetterTopic: v.Share.DeadLetterTopic,
+			Ordered:         v.Share.Ordered,
+			Paused:          v.Share.Paused,
 		},
 		Reset:             v.Share.Reset,
 		Renewal:           !v.Share.NoRenewal,

@@ -111,7 +111,7 @@ func (l *alterations) execute(ctx context.Context, h *Handler, c *request.Call, 
 		case a.target.topic != nil:
 			err = h.Node.AlterTopic(ctx, a.target.topic, a.change)
 		case a.target.group != "":
-			err = h.Node.Execute(ctx, &metadata.AlterGroup{Group: a.target.group, Change: a.change})
+			err = h.alterGroup(ctx, a.target.group, a.change)
 		default:
 			err = h.Node.AlterNodes(ctx, a.target.node, a.change)
 		}
@@ -122,6 +122,16 @@ func (l *alterations) execute(ctx context.Context, h *Handler, c *request.Call, 
 	for i := 0; h.Config.Audit != nil && i < len(l.list); i++ {
 		l.list[i].audit(c)
 	}
+}
+
+// alterGroup commits a change of a group's configs. A pause or a new order also passes the metadata
+// barrier, so that no partition delivers under the old value after the response.
+func (h *Handler) alterGroup(ctx context.Context, group string, change metadata.Change) error {
+	err := h.Node.Execute(ctx, &metadata.AlterGroup{Group: group, Change: change})
+	if err != nil || change.Set[settings.SharePausedSetting] != "true" && change.Set[settings.ShareOrderSetting] != settings.OrderByKey {
+		return err
+	}
+	return h.Node.AwaitChanges(ctx)
 }
 
 // auditName returns the resource's type and name.

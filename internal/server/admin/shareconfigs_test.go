@@ -20,6 +20,7 @@ func TestShareGroupConfigs(t *testing.T) {
 		topic               = "errors.deadletterqueue.topic.name"
 		enable, prefix      = "errors.deadletterqueue.group.enable", topic + ".prefix"
 		backoff, backoffMax = "share.retry.backoff.ms", "share.retry.backoff.max.ms"
+		order, paused       = "share.order", "share.paused"
 		records             = "share.fetch.max.records"
 	)
 	g, dlq, all := configResource{ofGroup, "workers"}, configResource{ofTopic, "dlq.orders"}, configResource{ofBroker, ""}
@@ -29,9 +30,16 @@ func TestShareGroupConfigs(t *testing.T) {
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		// A node that supports only version 5 would drop a record after two attempts.
 		runConfigSteps(t, c, []configStep{{g, opSet, limit + "=-1", "40 " + limit + "=-1: this needs cluster version 6", "5 5:group." + limit}})
+		runConfigSteps(t, c, []configStep{
+			{g, opSet, order + "=key", "40 " + order + "=key: this needs cluster version 6", "none 5:"},
+			{g, opSet, paused + "=true", "40 " + paused + "=true: this needs cluster version 6", "false 5:"},
+		})
 
 		finalize(t, h)
 		runConfigSteps(t, c, []configStep{
+			{g, opSet, order + "=partition", "40 " + order + "=partition: must be one of none, key", "none 5:"},
+			{g, opSet, order + "=key", "0", "key 8:"},
+			{g, opSet, paused + "=true", "0", "true 8:"},
 			{g, opSet, backoff + "=5000", "0", "5000 8:"},
 			{g, opSet, backoffMax + "=0", "40 " + backoffMax + "=0", "300000 5:"},
 			{g, opSet, records + "=10", "0", "10 8:"},
@@ -54,6 +62,6 @@ func TestShareGroupConfigs(t *testing.T) {
 			{g, opAppend, topic + "=x", "40 " + topic + " is not a list", "dlq.orders 8:"},
 			{g, opDelete, topic + "=", "0", " 5:"},
 		})
-		h.WantLog("keeping them", topic+"=dlq.orders")
+		h.WantLog("keeping them", topic+"=dlq.orders", order+"=key", paused+"=true")
 	})
 }
