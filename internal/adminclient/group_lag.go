@@ -29,6 +29,14 @@ type GroupPartition struct {
 	DeadLetters *int64 `json:"waiting_dead_letters,omitempty"`
 	// Delayed is how many wait for their next attempt. It is absent if there are none.
 	Delayed int64 `json:"delayed,omitempty"`
+	// Held is how many keys of an ordered queue wait for an operator, and Blocked how many records wait
+	// behind their failed ones. Each is absent if it is 0.
+	Held    int64 `json:"held_keys,omitempty"`
+	Blocked int64 `json:"blocked,omitempty"`
+	// Stopped says why the partition delivers no new records to a share group: "paused",
+	// "unfinished_limit", "dead_letter_limit", "order_changing" or "undecodable". It is absent otherwise.
+	Stopped string `json:"stopped,omitempty"`
+	Ordered bool   `json:"-"` // the group has share.order=key
 	// Deliveries is nil unless ExportShareGroups has asked a cluster that tells them.
 	Deliveries *share.Deliveries `json:"-"`
 	// Missed is the number of records after the commit that are deleted. It is null without a commit,
@@ -207,9 +215,11 @@ func (g *Group) SetLag(starts Results[TopicPartition, Start], ends Results[Topic
 	g.Locked = g.total(func(p GroupPartition) *int64 { return p.Locked })
 	g.DeadLetters = g.total(func(p GroupPartition) *int64 { return p.DeadLetters })
 
-	g.Delayed = 0
+	g.Delayed, g.Held, g.Blocked = 0, 0, 0
 	for _, p := range g.Partitions {
 		g.Delayed += p.Delayed
+		g.Held += p.Held
+		g.Blocked += p.Blocked
 	}
 }
 

@@ -47,6 +47,14 @@ type Group struct {
 	// Delayed is the total of a share group's records that wait for their next attempt, as far as
 	// they are known. It is absent if there are none.
 	Delayed int64 `json:"delayed,omitempty"`
+	// Ordered is true if a share group has share.order=key, and Paused if it has share.paused=true. Each
+	// is absent otherwise, and while the group has no partitions.
+	Ordered bool `json:"ordered,omitempty"`
+	Paused  bool `json:"paused,omitempty"`
+	// Held and Blocked are the totals of the partitions, as far as they are known. Each is absent if it
+	// is 0.
+	Held    int64 `json:"held_keys,omitempty"`
+	Blocked int64 `json:"blocked,omitempty"`
 	// Idle is how long a consumer group has had no member and no commit, in milliseconds. It is null
 	// for a share group. Only OnceMQ reports it, from cluster version 6.
 	Idle *int64 `json:"idle_ms"`

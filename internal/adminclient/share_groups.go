@@ -190,6 +190,7 @@ func sharePartitions(g kmsg.DescribeShareGroupOffsetsResponseGroup) (list []Grou
 
 func sharePartition(topic string, p *kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition) GroupPartition {
 	r := GroupPartition{Topic: topic, Partition: p.Partition, Err: kerr.ErrorForCode(p.ErrorCode)}
+	r.setFlow(wire.ShareFlowOf(p))
 	if r.Err != nil {
 		return r
 	}
@@ -212,8 +213,22 @@ func sharePartition(topic string, p *kmsg.DescribeShareGroupOffsetsResponseGroup
 	return r
 }
 
+func (p *GroupPartition) setFlow(f wire.ShareFlow) {
+	p.Held = f.Held
+	p.Blocked = f.Blocked
+	p.Ordered = f.Ordered
+	p.Stopped = unknownStop
+	if stop := share.Stop(f.Stop); stop < share.Stops {
+		p.Stopped = stop.String()
+	}
+}
+
+// unknownStop is GroupPartition.Stopped for a reason that only a newer broker has.
+const unknownStop = "unknown"
+
 // Available returns how many records a share group has to deliver in a partition whose lag is known.
-// They include the delayed ones, and the locked ones if the broker does not report those.
+// They include the delayed ones, the held ones with those behind them, and the locked ones if the broker
+// does not report those.
 func (p GroupPartition) Available() int64 {
 	if p.Locked == nil {
 		return *p.Lag
@@ -232,6 +247,8 @@ func (g *Group) setSharePartitions(withState []GroupPartition) {
 	for _, p := range withState {
 		set.Add(p.Topic, p.Partition)
 		states[TopicPartition{p.Topic, p.Partition}] = p
+		g.Ordered = g.Ordered || p.Ordered
+		g.Paused = g.Paused || p.Stopped == share.Paused.String()
 	}
 
 	g.Partitions = []GroupPartition{}

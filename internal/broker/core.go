@@ -349,6 +349,14 @@ func (n serverNode) ExportShares(ctx context.Context, group string, partitions [
 	return n.shares.ExportShares(ctx, group, partitions, reserve)
 }
 
+func (n serverNode) ShareHolds(ctx context.Context, p metadata.PartitionID, q share.HoldsQuery) (share.HoldsPage, error) {
+	return n.shares.ShareHolds(ctx, p, q)
+}
+
+func (n serverNode) ResolveHolds(ctx context.Context, p metadata.PartitionID, r share.Resolution) ([]share.Resolved, error) {
+	return n.shares.ResolveHolds(ctx, p, r)
+}
+
 func (n serverNode) Disk() request.Disk {
 	disk := request.Disk{Dir: n.dir}
 	var err error

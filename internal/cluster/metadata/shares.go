@@ -18,3 +18,13 @@ func (v *View) ShareSettings(group string, defaults settings.ShareDefaults) Sett
 	}
 	return defaults.Note(v.GroupSettings(group))
 }
+
+// SharePaused reports whether a group has share.paused=true.
+func (v *View) SharePaused(group string) bool {
+	return v.GroupSettings(group)[settings.SharePausedSetting] == "true"
+}
+
+// ShareOrdered reports whether a group has share.order=key.
+func (v *View) ShareOrdered(group string) bool {
+	return v.GroupSettings(group)[settings.ShareOrderSetting] == settings.OrderByKey
+}

@@ -4,9 +4,9 @@
 // It is the sharequeue.Host of every partition (host.go): it joins and reports to the group's
 // coordinator (position.go), has dead letters written (letters.go), and counts outcomes (stats.go).
 // It also makes the leaders report regularly (maintain.go), and asks them about a group's progress
-// (progress.go). For the metrics, it asks the coordinators about the groups that have no state in a
-// partition (listings.go), and finds the age of the oldest unfinished records (ages.go). The calls are
-// a leadercall.Protocol. None is repeated here, because every caller retries.
+// (progress.go) and its held keys (holds.go). For the metrics, it asks the coordinators about the groups
+// that have no state in a partition (listings.go), and finds the age of the oldest unfinished records
+// (ages.go). The calls are a leadercall.Protocol. None is repeated here, because every caller retries.
 //
 // Invariants:
 //

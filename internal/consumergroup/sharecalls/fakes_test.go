@@ -313,6 +313,10 @@ type fakeReplica struct {
 	onRead func()
 	// hung means that Progress ends only with its context.
 	hung bool
+
+	holds       share.Holds
+	resolutions []share.Resolution
+	resolveErr  error
 }
 
 // add appends a batch whose records have these ages. Their values are their offsets, as bytes.
@@ -416,4 +420,15 @@ func (r *fakeReplica) Progress(ctx context.Context) ([]share.Progress, error) {
 
 func (r *fakeReplica) Export(ctx context.Context, group string) (share.Progress, error) {
 	return progressOf(ctx, r, request{op: opProgress, group: group})
+}
+
+func (r *fakeReplica) Holds(context.Context, string, batch.Offset, int) (share.Holds, error) {
+	defer r.lock()()
+	return r.holds, nil
+}
+
+func (r *fakeReplica) Resolve(_ context.Context, resolution share.Resolution) ([]share.Resolved, error) {
+	defer r.lock()()
+	r.resolutions = append(r.resolutions, resolution)
+	return slices.Repeat([]share.Resolved{share.Applied}, len(resolution.Heads)), r.resolveErr
 }

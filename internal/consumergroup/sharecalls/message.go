@@ -26,6 +26,9 @@ const (
 	opExport
 	// opDefaults asks a coordinator for a group's defaults. It needs cluster version 6.
 	opDefaults
+	// opHolds lists a group's held keys, and opResolve reopens or skips some. They need cluster version 6.
+	opHolds
+	opResolve
 )
 
 // A reply may end with one extension, which is left out if it is zero.
@@ -40,12 +43,15 @@ const (
 	// hasDeliveries precedes the deliveries of a reply's position, unless they are empty.
 	hasDeliveries = hasListing + 1 + iota
 	hasCurrentDefaults
+	hasFlow
+	hasHolds
+	hasResolved
 )
 
 // protocol describes the calls. docs/design/formats.md has the layout of their messages.
 var protocol = &leadercall.Protocol[request, reply]{
 	Kind:   leadercall.Shares,
-	LastOp: opDefaults,
+	LastOp: opResolve,
 
 	TargetOf:      request.target,
 	AppendRequest: request.appendTo,
@@ -53,6 +59,9 @@ var protocol = &leadercall.Protocol[request, reply]{
 	AppendReply:   reply.appendTo,
 	DecodeReply:   decodeReply,
 	Answers:       reply.answers,
+
+	// Only opResolve fails with these, so no node below cluster version 6 gets their codes.
+	Errors: []error{2: share.ErrDiskFull},
 
 	ErrBusy:      errors.New("too many share group calls are in flight"),
 	ErrMalformed: errors.New("malformed message about share groups"),
@@ -70,6 +79,10 @@ type request struct {
 	earlierStart batch.Offset
 	// leader replaces group in opList. It is the node whose partitions are wanted.
 	leader int32
+
+	// The arguments of opHolds and opResolve, whose Group is group.
+	holds      share.HoldsQuery
+	resolution share.Resolution
 }
 
 // reply is the result of a call. A join and a report set only the position and parked.
@@ -85,6 +98,15 @@ type reply struct {
 	listing share.Listing
 
 	defaults settings.ShareDefaults // for opJoin and opDefaults
+	flow     flow                   // for opProgress and opExport
+	holds    share.HoldsPage
+	resolved []share.Resolved
+}
+
+// flow has the fields of a share.Progress that need cluster version 6.
+type flow struct {
+	held, blocked int64
+	stop          share.Stop
 }
 
 func (q request) target() leadercall.Target { return leadercall.Target{Op: q.op, Partition: q.to} }
@@ -99,7 +121,12 @@ func (q request) appendTo(b []byte) []byte {
 	}
 
 	b = kbin.AppendBytes(b, []byte(q.group))
-	if !q.asksForPosition() {
+	switch {
+	case q.op == opHolds:
+		return appendHoldsQuery(b, q.holds)
+	case q.op == opResolve:
+		return appendResolution(b, q.resolution)
+	case !q.asksForPosition():
 		return b
 	}
 
@@ -117,7 +144,12 @@ func decodeRequest(d *fields.Reader, t leadercall.Target) request {
 	}
 
 	q := request{op: t.Op, to: t.Partition, group: d.Text(math.MaxInt32)}
-	if q.asksForPosition() {
+	switch {
+	case q.op == opHolds:
+		q.holds = decodeHoldsQuery(d, q.group)
+	case q.op == opResolve:
+		q.resolution = decodeResolution(d, q.group)
+	case q.asksForPosition():
 		q.from = leadercall.ReadPartition(d)
 		q.position = decodePosition(d)
 	}
@@ -161,8 +193,20 @@ func (r reply) appendTo(b []byte) []byte {
 	if r.defaults == settings.CurrentShareDefaults {
 		b = append(b, hasCurrentDefaults)
 	}
+	if r.flow != (flow{}) {
+		b = kbin.AppendInt64(append(b, hasFlow), r.flow.held)
+		b = append(kbin.AppendInt64(b, r.flow.blocked), byte(r.flow.stop))
+	}
+	if r.listsHolds() {
+		b = appendHolds(append(b, hasHolds), r.holds)
+	}
+	if len(r.resolved) > 0 {
+		b = appendResolved(append(b, hasResolved), r.resolved)
+	}
 	return b
 }
+
+func (r reply) listsHolds() bool { return r.holds.ID != share.StateID{} }
 
 func (r reply) lists() bool { return len(r.listing.Readers) > 0 || r.listing.Unlisted > 0 }
 
@@ -207,16 +251,35 @@ func decodeReply(d *fields.Reader) (r reply) {
 	if len(d.Src) > 0 && d.Src[0] < hasDeliveries {
 		r.decodeExtension(d)
 	}
-	if len(d.Src) > 0 && d.Src[0] == hasDeliveries {
-		d.Enum(hasDeliveries, hasDeliveries)
+	if follows(d, hasDeliveries) {
 		r.position.Deliveries = share.Deliveries(d.Text(share.DeliveriesBytesMax))
 		d.Require(r.position.Deliveries != "")
 	}
-	if len(d.Src) > 0 {
-		d.Enum(hasCurrentDefaults, hasCurrentDefaults)
+	if follows(d, hasCurrentDefaults) {
 		r.defaults = settings.CurrentShareDefaults
 	}
+	if follows(d, hasFlow) {
+		r.flow = flow{held: d.Natural(), blocked: d.Natural(), stop: share.Stop(d.Enum(0, int(share.Stops)-1))}
+		d.Require(r.flow != flow{})
+	}
+	if follows(d, hasHolds) {
+		r.holds = decodeHolds(d)
+		d.Require(r.listsHolds())
+	}
+	if follows(d, hasResolved) {
+		r.resolved = decodeResolved(d)
+		d.Require(len(r.resolved) > 0)
+	}
 	return r
+}
+
+// follows consumes the next byte if that announces an optional part, and reports whether it did.
+func follows(d *fields.Reader, part byte) bool {
+	found := len(d.Src) > 0 && d.Src[0] == part
+	if found {
+		d.Uint8()
+	}
+	return found
 }
 
 func (r *reply) decodeExtension(d *fields.Reader) {
@@ -235,8 +298,9 @@ func (r *reply) decodeExtension(d *fields.Reader) {
 // answers reports whether a reply has no results that its request does not ask for.
 func (r reply) answers(q request) bool {
 	asksForPosition := q.asksForPosition()
-	hasProgress := r.lag|r.locked|r.deadLetters|r.delayed != 0 || r.logStart|r.highWatermark != 0 || r.gaps != nil
+	hasProgress := r.lag|r.locked|r.deadLetters|r.delayed != 0 || r.logStart|r.highWatermark != 0 || r.gaps != nil || r.flow != flow{}
 	return (q.asksForProgress() || !hasProgress) && (asksForPosition || !r.parked) && (q.op == opList || !r.lists()) &&
 		(asksForPosition || q.op == opExport || r.position.Deliveries == "") &&
-		(q.op == opJoin || q.op == opDefaults || r.defaults == settings.EarlierShareDefaults)
+		(q.op == opJoin || q.op == opDefaults || r.defaults == settings.EarlierShareDefaults) &&
+		(q.op == opHolds || !r.listsHolds()) && len(r.resolved) == len(q.resolution.Heads)
 }

@@ -46,6 +46,12 @@ func examples() map[string][]byte {
 		"04" + id + to + from + position: ask(request{op: opPark, to: offsets, group: "g", from: payments(3), position: p}),
 		"06" + id + to:                   ask(request{op: opExport, to: offsets, group: "g"}),
 		"07" + id + to:                   ask(request{op: opDefaults, to: offsets, group: "g"}),
+		"08" + id + to + "0000000000000005 00000002 01": ask(request{
+			op: opHolds, to: offsets, group: "g", holds: share.HoldsQuery{From: 5, Limit: 2, RecordKeys: true},
+		}),
+		"09" + id + to + "07000000000000000000000000000000 01 00000001 0000000000000005 00000002": ask(request{
+			op: opResolve, to: offsets, group: "g", resolution: share.Resolution{ID: aState, Skip: true, Heads: []share.Head{{Offset: 5, Retries: 2}}},
+		}),
 		"05" + id + "02000000000000000000000000000000 00000000 00000002": ask(request{op: opList, to: offsets, leader: 2}),
 	}
 }
@@ -53,7 +59,16 @@ func examples() map[string][]byte {
 // extensions has a reply with each extension, by the bytes that it adds to an empty reply.
 func extensions() map[string]reply {
 	reader := share.Reader{Group: "g", Topic: paymentsID, Partitions: []share.ReadPartition{{Index: 3, Position: share.Position{ID: aState, Start: 5}}}}
+	holds := share.HoldsPage{
+		Holds:      share.Holds{ID: aState, Keys: []share.Hold{{Head: share.Head{Offset: 5, Retries: 2}, Attempts: 3, Waiting: 4}}},
+		RecordKeys: [][]byte{[]byte("k")},
+	}
 	return map[string]reply{
+		"06 0000000000000001 0000000000000002 05": {flow: flow{held: 1, blocked: 2, stop: share.Undecodable}},
+		"07 07000000000000000000000000000000 00 00000001 0000000000000005 00000002 0003 0000000000000004" +
+			"00000001 01 00000001 6b": {holds: holds},
+		"08 00000002 01 02": {resolved: []share.Resolved{share.Applied, share.AwaitsDeadLetter}},
+
 		"01":                  {parked: true},
 		"05":                  {defaults: settings.CurrentShareDefaults},
 		"02 0000000000000004": {delayed: 4},

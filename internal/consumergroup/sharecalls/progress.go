@@ -102,6 +102,7 @@ func (s *Service) askLeader(ctx context.Context, q request) share.LeaderProgress
 	if r.position.Exists() {
 		result.Progress = share.Progress{
 			Group: q.group, Position: r.position, Lag: r.lag, Locked: r.locked, DeadLetters: r.deadLetters, Delayed: r.delayed,
+			Held: r.flow.held, Blocked: r.flow.blocked, Stop: r.flow.stop,
 		}
 	}
 	return result
@@ -109,11 +110,8 @@ func (s *Service) askLeader(ctx context.Context, q request) share.LeaderProgress
 
 // serveProgress describes a group in a local partition, after a majority has confirmed its leader.
 func (s *Service) serveProgress(ctx context.Context, q request) (reply, error) {
-	replica, _, err := s.leader(q.to)
+	replica, err := s.confirmedLeader(ctx, q.to)
 	if err != nil {
-		return reply{}, err
-	}
-	if err := replica.ReadIndex(ctx); err != nil {
 		return reply{}, err
 	}
 
@@ -123,10 +121,16 @@ func (s *Service) serveProgress(ctx context.Context, q request) (reply, error) {
 	}
 
 	status := replica.Status()
-	return reply{
+	r := reply{
 		position: g.Position, lag: g.Lag, locked: g.Locked, deadLetters: g.DeadLetters, delayed: g.Delayed,
 		logStart: status.LogStart, highWatermark: status.HighWatermark, gaps: status.Gaps,
-	}, nil
+	}
+
+	// A partition can stop at a limit at any version, but the calling node may be unable to decode that.
+	if s.parts.Node.Topics().Version() >= metadata.Version6 {
+		r.flow = flow{held: g.Held, blocked: g.Blocked, stop: g.Stop}
+	}
+	return r, nil
 }
 
 // progressOf returns what a request asks about its group, which is zero if the group has no state.

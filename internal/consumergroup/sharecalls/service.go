@@ -44,6 +44,8 @@ type Replica interface {
 	Maintain()
 	Progress(ctx context.Context) ([]share.Progress, error)
 	Export(ctx context.Context, group string) (share.Progress, error)
+	Holds(ctx context.Context, group string, from batch.Offset, limit int) (share.Holds, error)
+	Resolve(ctx context.Context, r share.Resolution) ([]share.Resolved, error)
 }
 
 // Coordinator is the node's group coordinator. Its methods return soon after ctx has ended.
@@ -91,6 +93,14 @@ func (r localReplica) Export(ctx context.Context, group string) (share.Progress,
 	return r.Shares().Export(ctx, group)
 }
 
+func (r localReplica) Holds(ctx context.Context, group string, from batch.Offset, limit int) (share.Holds, error) {
+	return r.Shares().Holds(ctx, group, from, limit)
+}
+
+func (r localReplica) Resolve(ctx context.Context, resolution share.Resolution) ([]share.Resolved, error) {
+	return r.Shares().Resolve(ctx, resolution)
+}
+
 // Service makes and serves the calls of one node. It is safe for concurrent use, and only methods with
 // a context block.
 type Service struct {
@@ -136,6 +146,10 @@ func (s *Service) execute(ctx context.Context, q request) (reply, error) {
 		return s.serveListing(ctx, q)
 	case opDefaults:
 		return s.serveDefaults(ctx, q)
+	case opHolds:
+		return s.serveHolds(ctx, q)
+	case opResolve:
+		return s.serveResolution(ctx, q)
 	default:
 		return s.servePosition(ctx, q)
 	}
@@ -149,4 +163,13 @@ func (s *Service) leader(p metadata.PartitionID) (Replica, partition.Status, err
 		}
 	}
 	return nil, partition.Status{}, share.ErrNotLeader
+}
+
+// confirmedLeader returns the local replica of a partition, after a majority has confirmed that it leads.
+func (s *Service) confirmedLeader(ctx context.Context, p metadata.PartitionID) (Replica, error) {
+	replica, _, err := s.leader(p)
+	if err != nil {
+		return nil, err
+	}
+	return replica, replica.ReadIndex(ctx)
 }

@@ -79,12 +79,22 @@ func (s *Service) Stats(ctx context.Context, limit int) Stats {
 	}
 	rows := slices.DeleteFunc(t.rows, func(r row) bool { return !utf8.ValidString(r.Group) })
 	s.setAges(ctx, rows)
+	markPaused(s.parts.Node.Topics(), rows)
 
 	stats := Stats{Unlisted: pairs - int64(len(rows)), Counts: s.counters.snapshot()}
 	for i := range rows {
 		stats.Partitions = append(stats.Partitions, rows[i].PartitionStats)
 	}
 	return stats
+}
+
+// markPaused shows a pause also in the partitions that have no state for the group.
+func markPaused(view *metadata.View, rows []row) {
+	for i := range rows {
+		if view.SharePaused(rows[i].Group) {
+			rows[i].Stop = share.Paused
+		}
+	}
 }
 
 // askStates returns the progress of about limit groups, by partition, and for which partitions that is

@@ -19,6 +19,10 @@ import (
 // reserved for its response, so this also limits that memory.
 const operationsMax = 4
 
+// queueOperationsMax replaces it for the operations on held keys. Their results are small, and those for
+// a partition without a leader must not keep the others waiting.
+const queueOperationsMax = 64
+
 const (
 	msgBusy        = "the node is busy with other operations"
 	msgUnconfirmed = "the node cannot confirm its metadata: a majority of the metadata voters must be available"
@@ -33,6 +37,7 @@ const (
 	copies // reads in bulk, which must not delay the others
 	scans  // reads whole batches of conflicts, and so runs alone
 	holds  // has a large page of conflicts, and waits for the memory of its response
+	queues // waits for a partition's leader, and is audited by its handler
 	accesses
 )
 
@@ -86,6 +91,8 @@ func (h *Handler) operationTable(c *request.Call) []operation {
 		serve(adminapi.HandOver, changes, acl.Alter, mirrors{h, c}.handOver),
 		serve(adminapi.ConfirmHandover, reads, acl.Alter, mirrors{h, c}.confirmHandover),
 		serve(adminapi.CancelHandovers, changes, acl.Alter, mirrors{h, c}.cancelHandovers),
+		serve(adminapi.ListHolds, queues, noClusterRight, heldKeys{h, c}.list),
+		serve(adminapi.ResolveHolds, queues, noClusterRight, heldKeys{h, c}.resolve),
 	}
 }
 

@@ -40,6 +40,7 @@ func New(env *request.Env) *Handler {
 		h.operations[i] = make(chan struct{}, operationsMax)
 	}
 	h.operations[scans] = make(chan struct{}, 1)
+	h.operations[queues] = make(chan struct{}, queueOperationsMax)
 	return h
 }
 

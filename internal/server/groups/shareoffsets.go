@@ -204,7 +204,7 @@ func (g *describedOffsets) dropBlankRows() {
 // bytes returns an upper bound on the encoded size of the topics, with what addProgress may add apart
 // from deliveries.
 func (g *describedOffsets) bytes() int {
-	size := len(g.started) * max(wire.ShareLocksBytes+wire.DeliveriesTagBytes, len(msgNoProgress), len(msgNoRoom))
+	size := len(g.started) * max(wire.ShareLocksBytes+wire.ShareFlowBytes+wire.DeliveriesTagBytes, len(msgNoProgress), len(msgNoRoom))
 	for _, t := range g.topics {
 		size += shareTopicBytes + len(t.Topic)
 		for _, p := range t.Partitions {
@@ -232,6 +232,7 @@ func (h *Handler) addProgress(ctx context.Context, group string, partitions []st
 		leaders = h.Node.ExportShares(ctx, group, ids, exported.gathered.reserve)
 	}
 
+	view := h.Node.Topics()
 	for i, leader := range leaders {
 		p, row := partitions[i], partitions[i].row
 		progress := progressIn(leader, p.position)
@@ -241,6 +242,7 @@ func (h *Handler) addProgress(ctx context.Context, group string, partitions []st
 
 		row.StartOffset = int64(progress.Start)
 		row.LeaderEpoch = h.Node.Leadership(p.topic, row.Partition).Epoch
+		wire.SetShareFlow(row, flowOf(view, group, progress))
 
 		err := leader.Err
 		if err == nil && exported != nil {
@@ -262,4 +264,12 @@ func (h *Handler) addProgress(ctx context.Context, group string, partitions []st
 			wire.SetDeliveries(&row.UnknownTags, string(progress.Deliveries))
 		}
 	}
+}
+
+// flowOf takes a pause from the metadata, because a leader reports none for a group without state.
+func flowOf(view *metadata.View, group string, p share.Progress) wire.ShareFlow {
+	if view.SharePaused(group) {
+		p.Stop = share.Paused
+	}
+	return wire.ShareFlow{Held: p.Held, Blocked: p.Blocked, Stop: uint8(p.Stop), Ordered: view.ShareOrdered(group)}
 }

@@ -40,6 +40,11 @@ type Node interface {
 	// the size of each result's deliveries to reserve, concurrently. An error of that replaces the result.
 	// It also reserves 0 bytes before it asks a leader.
 	ExportShares(ctx context.Context, group string, partitions []metadata.PartitionID, reserve func(bytes int) error) []share.LeaderProgress
+	// ShareHolds asks a partition's confirmed leader for a page of held keys, and ResolveHolds has it reopen
+	// or skip 1 to share.HoldsMax heads. Both need cluster version 6 and end within 3 s. An error is
+	// retriable, and a resolution may still be applied after it.
+	ShareHolds(ctx context.Context, p metadata.PartitionID, q share.HoldsQuery) (share.HoldsPage, error)
+	ResolveHolds(ctx context.Context, p metadata.PartitionID, r share.Resolution) ([]share.Resolved, error)
 }
 
 // Cluster is the node's view of its cluster.

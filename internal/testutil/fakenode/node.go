@@ -64,6 +64,8 @@ type Node struct {
 	ClusterStatus adminapi.Status
 	// Shares has the results of ShareProgress, for any group.
 	Shares map[Key]share.LeaderProgress
+	// Holds has the results of ShareHolds, for any group.
+	Holds map[Key]share.HoldsPage
 	// BalancingMoves is the next result of Rebalance.
 	BalancingMoves []metadata.Move
 	BeforeChange   func() // if set, each change of settings or other command calls it first, without the lock

@@ -2,6 +2,7 @@ package fakenode
 
 import (
 	"context"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -41,4 +42,35 @@ func (n *Node) ExportShares(ctx context.Context, group string, partitions []meta
 		}
 	}
 	return results
+}
+
+// ShareHolds implements request.Node with the field Holds, and ignores the bounds of the query.
+func (n *Node) ShareHolds(_ context.Context, p metadata.PartitionID, q share.HoldsQuery) (share.HoldsPage, error) {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+
+	page, led := n.Holds[Key{Topic: p.Topic, Index: p.Partition}]
+	if !led {
+		return page, share.ErrNotLeader
+	}
+	if !q.RecordKeys {
+		page.RecordKeys = nil
+	}
+	return page, nil
+}
+
+// ResolveHolds implements request.Node like ShareHolds, and leaves the keys held.
+func (n *Node) ResolveHolds(ctx context.Context, p metadata.PartitionID, r share.Resolution) ([]share.Resolved, error) {
+	page, err := n.ShareHolds(ctx, p, share.HoldsQuery{})
+	if err != nil {
+		return nil, err
+	}
+
+	results := make([]share.Resolved, len(r.Heads))
+	for i, head := range r.Heads {
+		if r.ID == page.ID && slices.ContainsFunc(page.Keys, func(h share.Hold) bool { return h.Head == head }) {
+			results[i] = share.Applied
+		}
+	}
+	return results, nil
 }
