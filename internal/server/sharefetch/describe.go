@@ -1,10 +1,7 @@
 package sharefetch
 
 import (
-	"iter"
-
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
 )
@@ -12,96 +9,179 @@ import (
 // rangesMax limits description.records. A compacted batch can have a range for every record.
 const rangesMax = 4096
 
-// description says which offsets of a read have records to deliver.
+// description says which offsets of a turn have records to deliver. It is built batch by batch, and a
+// copy of it can be restored to take a batch back.
+//
+// A read returns the first batch that ends at or above its offset, and leaves out none after that. So
+// the offsets before and between its batches are gaps too. A turn counts offsets, not records, so its
+// last range goes on for as long as the read does, until the description has the wanted records.
 type description struct {
-	// read starts at the turn. Its offsets outside records are gaps, which the leader finishes.
-	read share.Range
-	// records ascend, and none spans two batches. count is the number of their offsets.
-	records []share.Range
+	turn share.Ranges
+	// wanted is the number of records up to which the description goes beyond the turn. With toBatchEnd
+	// it then includes the rest of the batch.
+	wanted     int64
+	toBatchEnd bool
+	// hasher is nil unless the turn asks for keys.
+	hasher *share.KeyHasher
+
+	// The offsets of the turn below next are described. rest is the end of turn, and never empty.
+	next batch.Offset
+	rest share.Ranges
+	// ended means that no further batch may be added.
+	ended bool
+
+	// None of records spans two batches. count is the number of their offsets, which keys follows.
+	records share.Ranges
 	count   int64
-	// bytes is the size of the described batches.
-	bytes int
+	keys    []share.KeyHash
+	// undecodable has the offsets at which the description has ended for lack of their keys.
+	undecodable share.Range
+
+	offsets share.Ranges // reused by open
 }
 
-// decompressFunc calls use with the uncompressed records of a batch.
-type decompressFunc func(b []byte, h batch.Header, use func(plain []byte) error) error
-
-// describe describes the batches that a read at the start of a turn has returned. aborted lists the
-// transactions whose records are gaps. Beyond the turn, describe stops once it has wanted records.
-//
-// A read returns the first batch that ends at or above its offset, and leaves out none after that.
-// So the offsets before and between the batches are gaps too.
-func describe(
-	batches []byte, aborted []txnstate.Listed, turn share.Range, wanted int, decompress decompressFunc,
-) description {
-	d := description{read: share.Range{First: turn.First, Next: turn.First}}
-	transactions := abortedTransactions{listed: aborted}
-
-	for h, b := range eachBatch(batches) {
-		if h.NextOffset() <= d.read.Next {
-			break // the offsets do not ascend, so the rest proves nothing
-		}
-		offsets := share.Range{First: max(h.BaseOffset, d.read.Next), Next: h.NextOffset()}
-
-		if !transactions.contain(h) && !h.Control() && h.Count != 0 {
-			if len(d.records) == rangesMax || offsets.First >= turn.Next && d.count >= int64(wanted) {
-				break
-			}
-			offsets.Next = d.addRecords(b, h, offsets, decompress)
-		}
-
-		d.read.Next = offsets.Next
-		d.bytes += len(b)
-		if offsets.Next < h.NextOffset() {
-			break
-		}
+// newDescription returns the empty description of a turn. With a secret, it has the keys of the records,
+// and only gaps beyond the turn.
+func newDescription(turn share.Ranges, secret share.Secret, wanted int, toBatchEnd bool) description {
+	d := description{turn: turn, next: turn[0].First, rest: turn}
+	if secret.Exists() {
+		d.hasher = secret.Hasher()
+	} else {
+		d.wanted = int64(wanted)
+		d.toBatchEnd = toBatchEnd
 	}
 	return d
 }
 
-// addRecords adds the records that a batch has among some of its offsets, and returns the offset up
-// to which it has described them.
-func (d *description) addRecords(b []byte, h batch.Header, offsets share.Range, decompress decompressFunc) batch.Offset {
-	ranges := []share.Range{offsets}
+// end returns the offset after the turn.
+func (d *description) end() batch.Offset { return d.turn[len(d.turn)-1].Next }
 
-	// A batch that cannot be decoded proves no gap. It is delivered whole, so that its members see
-	// the error and the delivery limit applies.
-	if h.HasGaps() {
-		if decoded, err := decodeRanges(b, h, offsets, rangesMax-len(d.records)+1, decompress); err == nil {
-			ranges = decoded
-		}
-	}
+// complete reports whether no further read is needed or allowed.
+func (d *description) complete() bool { return d.ended || d.next >= d.end() }
 
-	for _, r := range ranges {
-		if len(d.records) == rangesMax {
-			return r.First
-		}
-		d.records = append(d.records, r)
-		d.count += r.Len()
-	}
-	return offsets.Next
+// beginRead returns the next offsets of the turn. The batches that follow must come from their first.
+func (d *description) beginRead() share.Range {
+	d.next = max(d.next, d.rest[0].First)
+	return share.Range{First: d.next, Next: d.rest[0].Next}
 }
 
-// decodeRanges returns the first runs of records, at most limit, that a batch has among some
-// offsets.
-func decodeRanges(
-	b []byte, h batch.Header, offsets share.Range, limit int, decompress decompressFunc,
-) (ranges []share.Range, err error) {
-	err = decompress(b, h, func(plain []byte) error {
-		for r, err := range record.All(plain, h) {
-			switch last := len(ranges) - 1; {
-			case err != nil:
-				return err
-			case r.Offset < offsets.First:
-			case last >= 0 && ranges[last].Next == r.Offset:
-				ranges[last].Next++
-			case len(ranges) < limit:
-				ranges = append(ranges, share.Range{First: r.Offset, Next: r.Offset + 1})
+// read returns the described offsets. Those outside records are gaps, which the leader finishes.
+func (d *description) read() share.Ranges {
+	return appendOffsets(nil, d.turn, share.Range{Next: d.next})
+}
+
+// appendOffsets appends the parts of ranges that are within bounds, as if the last range had no end.
+func appendOffsets(dst, ranges share.Ranges, bounds share.Range) share.Ranges {
+	for i, r := range ranges {
+		if r.First >= bounds.Next {
+			break
+		}
+		if i == len(ranges)-1 {
+			r.Next = bounds.Next
+		}
+		if r = r.Within(bounds); r.Len() > 0 {
+			dst = append(dst, r)
+		}
+	}
+	return dst
+}
+
+// open begins with the next batch of a read, and reports whether add or fail must follow. Otherwise the
+// batch has no record that is needed.
+func (d *description) open(h batch.Header, aborted bool) bool {
+	if h.NextOffset() <= d.next { // the offsets do not ascend, so the rest proves nothing
+		d.ended = true
+		return false
+	}
+
+	d.offsets = appendOffsets(d.offsets[:0], d.rest, share.Range{First: max(h.BaseOffset, d.next), Next: h.NextOffset()})
+	switch {
+	case aborted || h.Control() || h.Count == 0 || len(d.offsets) == 0:
+		d.advance(h.NextOffset())
+	case d.limit(d.offsets[0].First) == d.offsets[0].First:
+		d.endAt(d.offsets[0].First)
+	default:
+		return true
+	}
+	return false
+}
+
+// limit returns the offset up to which a run of records may be added.
+func (d *description) limit(first batch.Offset) batch.Offset {
+	if len(d.records) == rangesMax {
+		return first
+	}
+	return max(d.end(), first+batch.Offset(max(d.wanted-d.count, 0)))
+}
+
+// needsRecords reports whether the header of a batch is too little to describe it.
+func (d *description) needsRecords(h batch.Header) bool { return d.hasher != nil || h.HasGaps() }
+
+// add describes the open batch, and returns the records that it has added. If content is nil, every
+// offset counts as a record.
+func (d *description) add(h batch.Header, content *decoded) share.Ranges {
+	before := len(d.records)
+	d.addOffsets(content)
+	if !d.ended {
+		d.advance(h.NextOffset())
+	}
+
+	added := d.records[before:]
+	if d.hasher != nil {
+		for r := range content.records(added) {
+			d.keys = append(d.keys, d.hasher.Hash(r.Key))
+		}
+	}
+	return added
+}
+
+func (d *description) addOffsets(content *decoded) {
+	for _, offsets := range d.offsets {
+		if content == nil || !content.header.HasGaps() {
+			if !d.addRun(offsets) {
+				return
+			}
+			continue
+		}
+
+		for run := range content.runs(offsets) {
+			if !d.addRun(run) {
+				return
 			}
 		}
-		return nil
-	})
-	return ranges, err
+	}
+}
+
+// addRun adds consecutive records of a batch, and returns false if the description ends among them.
+func (d *description) addRun(run share.Range) bool {
+	if limit := d.limit(run.First); limit < run.Next && (!d.toBatchEnd || len(d.records) == rangesMax) {
+		run.Next = limit
+		d.endAt(limit)
+	}
+
+	if run.Len() > 0 {
+		d.records = append(d.records, run)
+		d.count += run.Len()
+	}
+	return !d.ended
+}
+
+// fail ends the description before the open batch, whose keys cannot be decoded.
+func (d *description) fail() {
+	d.undecodable = d.offsets[0].Within(share.Range{Next: d.end()})
+	d.endAt(d.undecodable.First)
+}
+
+func (d *description) advance(next batch.Offset) {
+	d.next = next
+	for len(d.rest) > 1 && d.rest[0].Next <= next {
+		d.rest = d.rest[1:]
+	}
+}
+
+func (d *description) endAt(next batch.Offset) {
+	d.advance(next)
+	d.ended = true
 }
 
 // abortedTransactions follows the aborted transactions through a read, as a consumer does.
@@ -124,41 +204,4 @@ func (t *abortedTransactions) contain(h batch.Header) bool {
 		delete(t.open, h.ProducerID)
 	}
 	return aborted
-}
-
-// keepAcquired removes the batches that hold none of the acquired records, in place.
-func keepAcquired(batches []byte, acquired []share.Acquired) []byte {
-	kept, at := 0, 0
-	for h, b := range eachBatch(batches) {
-		for len(acquired) > 0 && acquired[0].Next <= h.BaseOffset {
-			acquired = acquired[1:]
-		}
-		if len(acquired) == 0 {
-			break
-		}
-
-		if acquired[0].First < h.NextOffset() {
-			if kept < at {
-				copy(batches[kept:], b)
-			}
-			kept += len(b)
-		}
-		at += len(b)
-	}
-	return batches[:kept]
-}
-
-// eachBatch yields whole batches with their headers, and stops at one that is malformed.
-func eachBatch(batches []byte) iter.Seq2[batch.Header, []byte] {
-	return func(yield func(batch.Header, []byte) bool) {
-		for {
-			h, ok := batch.ParseHeader(batches)
-			ok = ok && h.Size >= batch.HeaderSize && h.Size <= len(batches) &&
-				h.BaseOffset <= batch.MaxBaseOffset && h.LastOffsetDelta >= 0
-			if !ok || !yield(h, batches[:h.Size]) {
-				return
-			}
-			batches = batches[h.Size:]
-		}
-	}
 }

@@ -5,15 +5,17 @@
 // and reads the log on the connection's goroutine:
 //
 //	request → acknowledgments ─────────────────────────────→ commit ─┐
-//	        → wait for a turn → read → describe → acquire ──→ commit ─┴→ response
+//	        → wait for a turn → read → describe → acquire ──→ commit ─┴→ trim → response
 //
 // A fetch waits at all partitions of its session. It takes the turns that they offer until it has
 // enough records or its first delivery is committed, and responds once nothing is left to commit.
 //
 // sessions.go has the sessions, sessions_limits.go their limits, and call.go what both requests do.
-// fetch.go decides which partition to ask, turn.go reads it, and describe.go finds the offsets that
-// have records. The partitions respond through inbox.go. lastattempts.go keeps other records away from
-// a last attempt, and holder.go tells the partitions about the session's member.
+// fetch.go decides which partition to ask, turn.go takes its turn, and read.go reads the turn's batches.
+// describe.go finds the offsets that have records, and their keys. trim.go reduces the batches to the
+// records that are needed, with decoded.go, and cache.go keeps them for the fetches of their other records.
+// The partitions respond through inbox.go. lastattempts.go keeps other records away from a last attempt,
+// and holder.go tells the partitions about the session's member.
 //
 // Invariants:
 //
@@ -25,4 +27,6 @@
 //  4. An offset is described as a gap only if a read has proved that it has no record to deliver.
 //  5. Once acknowledgments may have been proposed, their only error is NOT_LEADER_OR_FOLLOWER.
 //  6. A request that waits for records holds none in memory.
+//  7. A response has a record that it has not acquired only in a batch that cannot be decoded, or that is
+//     no larger than its acquired records without compression.
 package sharefetch

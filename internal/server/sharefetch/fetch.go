@@ -270,21 +270,26 @@ func (f *call) reachDeadline(now time.Time) {
 	f.stopFetching()
 }
 
-// belowMinimum reports whether a turn of size bytes is left unused, because the client waits for
-// more data. Locks would run out during that wait, and other members can have the records
-// meanwhile.
-func (f *call) belowMinimum(p *partition, turn share.Range, size int) bool {
+// belowMinimum reports whether a turn is left unused, because the client waits for more data. Locks
+// would run out during that wait, and other members can have the records meanwhile.
+func (f *call) belowMinimum(p *partition, turn share.Ranges) (bool, error) {
 	if f.minBytes <= 1 {
-		return false
+		return false, nil
+	}
+
+	// The batches between the ranges count too, which can only end the wait sooner.
+	size, err := f.turnBytes(p, share.Range{First: turn[0].First, Next: turn[len(turn)-1].Next}, readBytesMax)
+	if err != nil {
+		return false, err
 	}
 
 	f.offeredBytes += size - p.offeredBytes
 	p.offeredBytes = size
 	if f.offeredBytes < f.minBytes && turn.Len() < int64(f.maxRecords) {
-		return true
+		return true, nil
 	}
 	f.dropMinimum()
-	return false
+	return false, nil
 }
 
 func (f *call) dropMinimum() {

@@ -16,6 +16,7 @@ import (
 type Handler struct {
 	*request.Env
 	sessions      sessions
+	cache         batchCache
 	lateCommitLog loglimit.Limiter
 }
 
@@ -25,6 +26,7 @@ func New(env *request.Env) *Handler {
 	h.sessions.members = env.Config.ShareMembers
 	report := func(reached sharedlimit.Event) { env.LogLimit(reached) }
 	h.sessions.init(env.Config.Settings.ShareSessions, env.Config.Memory.Requests(sessionsBytesMax), report)
+	h.cache.init(env.Config.Memory.Requests(cacheBytesMax), env.Now)
 	return h
 }
 

@@ -18,6 +18,7 @@ const (
 	shortWait     = 50 * time.Millisecond
 	stragglerWait = time.Second
 	commitWait    = 4 * time.Second
+	cacheTime     = 10 * time.Second
 )
 
 // elapse advances the virtual time of the caller's synctest bubble, and waits for what is then due.

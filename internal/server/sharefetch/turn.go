@@ -5,23 +5,15 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
-	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	replicas "github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
-	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 const (
-	// readBytesMax limits one read, except for its first batch. Other members wait for its end.
-	readBytesMax = 4 << 20
-	// The range of a read that is to pass gaps.
-	readAheadMin = 4 << 10
-	readAheadMax = 1 << 20
-
 	// A partition that has taken longer than slowCommit for a delivery comes last for slowFactor
 	// times as long. So it takes only a small part of the time of a member that has other records.
 	slowCommit = 250 * time.Millisecond
@@ -31,8 +23,9 @@ const (
 // delivery is what a request has read from one partition.
 type delivery struct {
 	frame *request.Frame
-	// batches is in frame. Once the delivery is committed, it has only those with acquired records.
+	// batches is the beginning of frame. Once the delivery is committed, it is trimmed to the acquired records.
 	batches []byte
+	trimmer trimmer
 	// claim is the delivery's part of the request's records.
 	claim    int
 	proposed time.Time
@@ -41,10 +34,6 @@ type delivery struct {
 
 // takeTurn reads a partition, and asks for the locks of up to claim records.
 func (f *call) takeTurn(p *partition, o sharequeue.Offer, claim int) {
-	if claim < f.maxRecords { // other partitions have the rest
-		o.Turn[0].Next = min(o.Turn[0].Next, o.Turn[0].First+batch.Offset(claim))
-	}
-
 	if f.fetching && !f.mayReceive() {
 		f.stopFetching()
 	}
@@ -60,8 +49,11 @@ func (f *call) takeTurn(p *partition, o sharequeue.Offer, claim int) {
 
 	a := sharequeue.Acquisition{
 		Session:     f.session.name,
-		Read:        share.Ranges{found.read},
+		Read:        found.read(),
 		Records:     found.records,
+		Secret:      o.Secret,
+		Keys:        found.keys,
+		Undecodable: found.undecodable,
 		MaxRecords:  claim,
 		Exact:       f.exact,
 		LastAttempt: o.LastAttempt,
@@ -88,77 +80,38 @@ func (f *call) mayReceive() bool {
 // readTurn sets p.delivery and describes it. If there is none, the partition has failed or is asked
 // again later.
 func (f *call) readTurn(p *partition, o sharequeue.Offer, claim int) description {
-	aborted, err := f.read(p, o)
-	if p.delivery == nil {
-		f.endDelivery()
-		f.handleEmptyRead(p, o.Turn[0].First, err)
-		return description{}
+	// Other partitions may have the rest of the request's records. A turn with keys stays whole, because only
+	// the leader knows how many of its records can be delivered.
+	turn := o.Turn
+	cut := !o.Secret.Exists() && claim < f.maxRecords && int64(claim) < turn.Len()
+	if cut {
+		turn = firstOffsets(turn, int64(claim))
 	}
 
-	found := describe(p.delivery.batches, aborted, o.Turn[0], claim, f.decompress)
+	// If the leader has offered less than the fetch wants, it would not lock the rest of a batch either.
+	found := newDescription(turn, o.Secret, claim, !f.exact && (cut || claim == f.maxRecords))
+	below, err := f.belowMinimum(p, turn)
+	if err == nil && !below {
+		err = f.read(p, o.ReadCommitted, &found)
+	}
 
-	// A turn counts offsets, not records. Among gaps, reads therefore grow beyond their turns.
-	p.readAhead = 0
-	if 2*found.count <= found.read.Len() {
-		p.readAhead = min(max(2*found.bytes, readAheadMin), readAheadMax)
+	if p.delivery == nil {
+		f.endDelivery()
+		f.handleEmptyRead(p, turn[0].First, err)
 	}
 	return found
 }
 
-func (f *call) decompress(b []byte, h batch.Header, use func(plain []byte) error) error {
-	return f.Decompressors.Decompress(f.c.Meter, b, h, use)
-}
-
-// read sets p.delivery to the batches of a turn, unless there are none or the request has no use or
-// no room for them. With read_committed it also returns their aborted transactions.
-func (f *call) read(p *partition, o sharequeue.Offer) (aborted []txnstate.Listed, err error) {
-	limit := max(min(f.bytesLeft, readBytesMax), 1)
-	work := f.c.Meter.StartWork()
-	size, err := p.leader.Shares().TurnBytes(o.Turn[0], limit)
-	work.End()
-
-	// The first batch of a response may exceed every limit, so that members always progress (KIP-74).
-	if err != nil || size > f.bytesLeft && f.reads > 0 || f.belowMinimum(p, o.Turn[0], size) {
-		return nil, err
+// firstOffsets returns the first n offsets of some ranges, which have more.
+func firstOffsets(ranges share.Ranges, n int64) (first share.Ranges) {
+	for _, r := range ranges {
+		if r.Len() >= n {
+			return append(first, share.Range{First: r.First, Next: r.First + batch.Offset(n)})
+		}
+		first = append(first, r)
+		n -= r.Len()
 	}
-
-	// A stable read returns a marker if compaction has left nothing to read.
-	size = max(size, min(p.readAhead, limit))
-	if o.ReadCommitted {
-		size = max(size, batch.MarkerSize)
-	}
-	mem, ok := f.reserve(size)
-	if !ok {
-		return nil, nil
-	}
-
-	d := &delivery{frame: f.Frames.Get(size)}
-	d.frame.Mem = mem
-	p.delivery = d
-	f.reads++
-
-	defer f.c.Meter.StartWork().End()
-	if o.ReadCommitted {
-		d.batches, aborted, err = p.leader.ReadStable(d.frame.Buf[:0], o.Turn[0].First, size)
-	} else {
-		d.batches, err = p.leader.Read(d.frame.Buf[:0], o.Turn[0].First, size, false)
-	}
-
-	f.bytesLeft -= len(d.batches)
-	if err != nil || len(d.batches) == 0 {
-		f.dropDelivery(p)
-	}
-	return aborted, err
-}
-
-// reserve returns the memory for a read. Only a request that holds none may wait for it.
-func (f *call) reserve(size int) (memlimit.Reservation, bool) {
-	budget := &f.Budgets.ShareReads
-	bytes := int64(request.BufferSize(size))
-	if f.reads > 0 {
-		return budget.ReserveBelow(bytes, budget.Limit())
-	}
-	return budget.Reserve(bytes-request.UnmeteredBytes, f.c.Aborted, f.c.Stopping)
+	return first
 }
 
 // handleEmptyRead handles a turn that has given the request no batch. err may be nil.
@@ -204,7 +157,7 @@ func (f *call) handleDelivery(p *partition, acquired []share.Acquired, err error
 
 	if len(acquired) > 0 {
 		d.acquired = acquired
-		d.batches = keepAcquired(d.batches, acquired)
+		d.batches = d.trimmer.keepAcquired(d.batches, acquired)
 		if f.session.lastAttempts.delivered {
 			f.session.holder.noteLastAttempt(now)
 		}
