@@ -6,6 +6,9 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
+// backoffJitter spreads the delays of records that have failed together, as Kafka's clients spread theirs.
+const backoffJitter = 0.2
+
 // Config holds the effective settings of one share group.
 type Config struct {
 	Settings
@@ -32,7 +35,7 @@ func ConfigOf(broker *settings.Values, own map[string]string) Config {
 		Settings: Settings{
 			LockDuration:    v.ShareLockDuration,
 			DeliveryLimit:   DeliveryCount(v.ShareDeliveries),
-			Backoff:         Backoff{First: v.Share.Backoff, Max: v.Share.BackoffMax},
+			Backoff:         Backoff{First: v.Share.Backoff, Max: v.Share.BackoffMax, Jitter: backoffJitter},
 			MaxLocks:        v.ShareLocks,
 			ReadCommitted:   v.Share.ReadCommitted,
 			DeadLetterTopic: v.Share.DeadLetterTopic,

@@ -24,16 +24,24 @@ func (q *queue) acquire(now time.Time, a Acquisition) {
 		q.endTurn()
 	}
 
-	if s == nil || !q.joined(s) || a.Read.Len() == 0 {
+	scans := q.cursors != nil && a.Secret == q.group.Secret
+	if scans {
+		q.noteUndecodable(now, &a)
+	}
+
+	if s == nil || !q.joined(s) || a.Read.Len() == 0 || q.settings.Paused {
 		a.Done(nil, nil)
 		return
 	}
-	if !q.mayWrite(2*len(a.Records) + 1) {
+	if !q.mayWrite(2*len(a.Records) + 2*len(a.Keys) + 1) {
 		q.turns.pausedUntil = now.Add(writePause)
 		a.Done(nil, nil)
 		return
 	}
 
+	if scans {
+		q.learnKeys(&a)
+	}
 	d := &delivery{Acquisition: a, session: s, group: q.group}
 	q.deliverRead(d)
 	if d.records == 0 {
@@ -48,28 +56,25 @@ func (q *queue) acquire(now time.Time, a Acquisition) {
 
 // deliverRead locks the records of a read in their order, and finishes the gaps on the way.
 func (q *queue) deliverRead(d *delivery) {
-	gap := d.Read[0]
-	for _, records := range d.Records {
-		q.finishGap(share.Range{First: gap.First, Next: records.First})
-		if d.records >= int64(d.MaxRecords) || !q.deliver(d, records) {
-			return
+	rest := d.Records
+	for _, gap := range d.Read {
+		for ; len(rest) > 0 && rest[0].First < gap.Next; rest = rest[1:] {
+			records := rest[0]
+			q.finishGap(share.Range{First: gap.First, Next: records.First})
+			if d.records >= int64(d.MaxRecords) || !q.deliver(d, records) {
+				return
+			}
+			gap.First = records.Next
 		}
-		gap.First = records.Next
-	}
-	q.finishGap(gap)
-}
-
-func (q *queue) finishGap(gap share.Range) {
-	for _, r := range slices.Collect(q.deliverable(gap)) {
-		q.change(r.Range, sharestate.Record{Status: sharestate.Finished})
+		q.finishGap(gap)
 	}
 }
 
 // deliver locks the available ones among records, and returns false if it had to leave any. It passes
 // over the kind of record that the turn is not for.
 func (q *queue) deliver(d *delivery, records share.Range) bool {
-	for _, r := range slices.Collect(q.deliverable(records)) {
-		if q.isLastAttempt(r) != d.LastAttempt {
+	for _, r := range q.available(records.Within(q.readable())) {
+		if q.isLastAttempt(r.Count) != d.LastAttempt {
 			continue
 		}
 
@@ -93,24 +98,17 @@ func (q *queue) deliver(d *delivery, records share.Range) bool {
 // allowance returns how many of some available records a session may lock now.
 func (q *queue) allowance(s *session, r share.Acquired) int64 {
 	n := min(r.Len(), q.freeLocks())
-
-	// Returned records, and those that await a dead letter, also hold back first deliveries.
 	if r.First >= q.group.Next {
-		n = min(n, q.settings.MaxLocks-q.group.UnfinishedCount())
+		n = min(n, q.room())
 	}
 
-	switch last := q.isLastAttempt(r); {
+	switch last := q.isLastAttempt(r.Count); {
 	case s.locks > 0 && (last || s.lastAttempt):
 		return 0
 	case last:
 		n = min(n, 1)
 	}
 	return max(n, 0)
-}
-
-// freeLocks returns how many more records may be locked to sessions, which can be negative.
-func (q *queue) freeLocks() int64 {
-	return q.settings.MaxLocks - (q.locks.Offsets() - q.delayed.locks)
 }
 
 // lock adds available records to a delivery.
@@ -122,9 +120,18 @@ func (q *queue) lock(d *delivery, r share.Acquired) {
 	d.session.locks += r.Len()
 	d.records += r.Len()
 
-	r.Count = r.Count.Next()
-	q.change(r.Range, sharestate.Record{Count: r.Count})
+	q.takeAvailable(r)
 	q.locks.Set(r.Range, lock{session: d.session})
+
+	r.Count = r.Count.Next()
+	if q.cursors == nil {
+		q.change(r.Range, sharestate.Record{Count: r.Count})
+	} else {
+		q.update(r.Range, func(head *sharestate.Record) {
+			head.Count = r.Count
+			head.Returned = 0
+		})
+	}
 
 	if last := len(d.acquired) - 1; last >= 0 && d.acquired[last].Next == r.First && d.acquired[last].Count == r.Count {
 		d.acquired[last].Next = r.Next
@@ -135,7 +142,7 @@ func (q *queue) lock(d *delivery, r share.Acquired) {
 
 // send passes a committed delivery to its fetch, and starts the duration of its locks.
 //
-// If the fetch has ended, no member has seen the delivery counts, and the next delivery repeats them.
+// If the fetch has ended or the group has been paused, no member has seen the delivery counts, and the next delivery repeats them.
 // Otherwise commits that outlast their fetches would use up a record's attempts. That delivery still
 // needs a frame, whose commit proves that no other leader has delivered the records.
 func (q *queue) send(now time.Time, d *delivery, err error) {
@@ -150,7 +157,7 @@ func (q *queue) send(now time.Time, d *delivery, err error) {
 	l := q.newLock(now, d.session)
 
 	sent := false
-	if d.session.ended {
+	if d.session.ended || q.leader.host.Settings(q.name, q.defaults).Paused {
 		d.Done(nil, nil)
 	} else {
 		sent = d.Done(slices.Clone(d.acquired), nil)
@@ -162,6 +169,7 @@ func (q *queue) send(now time.Time, d *delivery, err error) {
 		} else {
 			q.unlock(r.Range, d.session)
 			q.group.Uncount(r.Range)
+			q.makeAvailable(r.Range, r.Count-1)
 		}
 	}
 

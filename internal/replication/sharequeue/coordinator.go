@@ -124,7 +124,7 @@ func (q *queue) follow(now time.Time, p share.Position) bool {
 
 	// Frames name a group only by its state ID.
 	taken := slices.ContainsFunc(l.queues, func(other *queue) bool { return other.group != nil && other.group.ID == p.ID })
-	if taken || q.group == nil && !q.claimPlace(now) || !q.replaceState(p) {
+	if taken || q.group == nil && !q.claimPlace(now) || !q.replaceState(now, p) {
 		return false
 	}
 
@@ -134,16 +134,13 @@ func (q *queue) follow(now time.Time, p share.Position) bool {
 	}
 	l.logger.Info("share group starts at a new offset", "share_group", q.name, "offset", int64(q.group.Position().Start))
 
-	// The position's deliveries may include returned records.
-	q.restartDelays(now)
-
 	// Retention may have passed the offset while the partition had no state for the group.
 	q.finishDeleted()
 	return true
 }
 
 // replaceState starts anew at a position, or removes the state. It reports whether it could.
-func (q *queue) replaceState(p share.Position) bool {
+func (q *queue) replaceState(now time.Time, p share.Position) bool {
 	l := q.leader
 	if !q.mayWrite(1 + (len(q.name)+len(p.Deliveries))/changeBytes) {
 		return false
@@ -178,5 +175,11 @@ func (q *queue) replaceState(p share.Position) bool {
 			q.post(func(time.Time) { q.letters.due = true })
 		}
 	})
+	if l.closed {
+		return false
+	}
+
+	q.loadCursors()
+	q.fillPool(now)
 	return true
 }

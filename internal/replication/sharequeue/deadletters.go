@@ -1,6 +1,7 @@
 package sharequeue
 
 import (
+	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -23,6 +24,34 @@ type letters struct {
 	notBefore time.Time
 }
 
+// fail has records await their dead letters if the group has a topic for those, and otherwise gives them
+// up at once.
+func (q *queue) fail(r share.Range, status sharestate.Status) {
+	if q.settings.DeadLetterTopic == "" {
+		q.giveUp(r, true)
+		return
+	}
+	q.update(r, func(failed *sharestate.Record) { failed.Status = status })
+}
+
+// giveUp ends the attempts at failed records. It holds the keys of heads, and finishes all others. Those
+// count as dropped if they have no dead letter.
+func (q *queue) giveUp(r share.Range, withoutLetter bool) {
+	for _, span := range slices.Collect(q.group.Unfinished(r)) {
+		if span.Value.Key != share.NoKey {
+			span.Value.Status = sharestate.Held
+			q.change(span.Range, span.Value)
+			q.trimHints(span.Value)
+			continue
+		}
+
+		q.change(span.Range, finished)
+		if withoutLetter {
+			q.frames.drop(span.Range)
+		}
+	}
+}
+
 // writeDeadLetters starts a write if one is due and none is in flight.
 func (q *queue) writeDeadLetters(now time.Time) {
 	if !q.letters.due || q.letters.inFlight {
@@ -42,7 +71,7 @@ func (q *queue) writeDeadLetters(now time.Time) {
 		q.wakeAt(now, q.letters.notBefore)
 	case q.settings.DeadLetterTopic == "":
 		for _, f := range failed {
-			q.fail(f.Range, sharestate.Finished)
+			q.giveUp(f.Range, true)
 		}
 		q.wakeAt(now, now)
 	default:
@@ -76,7 +105,7 @@ func (q *queue) startLetters(failed []share.Failed) {
 // awaitingLetters returns the first records that await a dead letter. It leaves out those whose
 // failure is not committed, because another leader could still deliver them.
 func (q *queue) awaitingLetters() (failed []share.Failed) {
-	if q.group == nil {
+	if q.group == nil || q.group.AwaitingDeadLetters() == 0 {
 		return nil
 	}
 	committed := q.leader.partition.Committed().Find(q.group.ID)
@@ -84,9 +113,9 @@ func (q *queue) awaitingLetters() (failed []share.Failed) {
 		return nil
 	}
 
-	room := int64(lettersPerWrite)
+	room := min(lettersPerWrite, q.group.AwaitingDeadLetters())
 	for stored := range committed.Unfinished(sharestate.AllOffsets) {
-		if stored.Value.Status == sharestate.Open {
+		if !stored.Value.Status.AwaitsDeadLetter() {
 			continue
 		}
 		cause := share.Rejected
@@ -94,10 +123,15 @@ func (q *queue) awaitingLetters() (failed []share.Failed) {
 			cause = share.Exhausted
 		}
 
-		// A frame in flight may have finished some of them.
+		// A frame in flight may have given up some of them.
 		for span := range q.group.Unfinished(stored.Range) {
+			r := span.Value
+			if !r.Status.AwaitsDeadLetter() {
+				continue
+			}
+
 			span.Next = span.First + batch.Offset(min(span.Len(), room))
-			failed = append(failed, share.Failed{Range: span.Range, Count: span.Value.Count, Cause: cause})
+			failed = append(failed, share.Failed{Range: span.Range, Count: r.Count, Cause: cause, Holds: r.Key != share.NoKey, Retries: r.Retries})
 			if room -= span.Len(); room == 0 {
 				return failed
 			}
@@ -106,11 +140,11 @@ func (q *queue) awaitingLetters() (failed []share.Failed) {
 	return failed
 }
 
-// finishFailed finishes the failed records below an offset, and returns their number.
+// finishFailed gives up the failed records below an offset, and returns their number.
 func (q *queue) finishFailed(failed []share.Failed, below batch.Offset) (records int64) {
 	for _, f := range failed {
 		if r := f.Within(share.Range{Next: below}); r.Len() > 0 {
-			q.change(r, sharestate.Record{Status: sharestate.Finished})
+			q.giveUp(r, false)
 			records += r.Len()
 		}
 	}

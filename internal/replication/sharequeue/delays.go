@@ -1,44 +1,113 @@
 package sharequeue
 
 import (
-	"slices"
+	"container/heap"
+	"math/rand/v2"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/sharestate"
 )
 
-// A record that waits for its next attempt has a lock without a member: it is locked to
-// queue.delayed. So it is not available, counts toward the limit on unfinished records, and returns
-// when that lock expires.
+// The state has the time at which a record's attempt has failed, and its delay follows from that time and
+// the settings. So a new leader continues the delays, and a changed backoff also ends those that a
+// mistaken one has started. No request waits for the frame with that time. If it is lost, the delay starts
+// again.
 
-// delay holds back available records that have had a number of attempts, if the group has a backoff.
-func (q *queue) delay(now time.Time, r share.Range, attempts share.DeliveryCount) {
-	delay := q.settings.Backoff.After(attempts)
-	if delay == 0 {
+// delays has the records that wait for their next attempt. It implements heap.Interface.
+type delays struct {
+	origin  time.Time
+	records []delayed
+	// notBefore keeps the steps that end delays expiryPause apart.
+	notBefore time.Time
+}
+
+type delayed struct {
+	offset batch.Offset
+	end    time.Duration // since delays.origin
+}
+
+func (d *delays) Len() int           { return len(d.records) }
+func (d *delays) Less(i, j int) bool { return d.records[i].end < d.records[j].end }
+func (d *delays) Swap(i, j int)      { d.records[i], d.records[j] = d.records[j], d.records[i] }
+func (d *delays) Push(r any)         { d.records = append(d.records, r.(delayed)) }
+
+func (d *delays) Pop() any {
+	r := d.records[len(d.records)-1]
+	d.records = d.records[:len(d.records)-1]
+	if len(d.records) == 0 {
+		d.records = nil // so that an outage does not leave its memory behind
+	}
+	return r
+}
+
+// nextEnd returns when to end delays next, or zero if there is none.
+func (d *delays) nextEnd() time.Time {
+	if len(d.records) == 0 {
+		return time.Time{}
+	}
+	return d.origin.Add(max(d.records[0].end, d.notBefore.Sub(d.origin)))
+}
+
+// startDelay handles unlocked records whose attempt has failed just now.
+func (q *queue) startDelay(now time.Time, span sharestate.Change) {
+	if q.settings.Backoff.After(span.Value.Count) == 0 {
+		q.makeAvailable(span.Range, span.Value.Count)
 		return
 	}
 
-	q.setLock(r, lock{session: &q.delayed, deadline: now.Add(delay)})
-	q.delayed.locks += r.Len()
+	// The time is rounded up, so that no later leader shortens the delay.
+	span.Value.Returned = max(q.leader.host.Time().Add(time.Millisecond-1).UnixMilli(), 1)
+	if q.settings.StoresDelays && q.mayWrite(1) {
+		q.change(span.Range, span.Value)
+	}
+	q.delay(now, span, 0)
 }
 
-// restartDelays delays all returned records anew. A new leader does not know when they have
-// returned, and a changed backoff must also end the delays that a mistaken one has started.
-func (q *queue) restartDelays(now time.Time) {
-	if q.group == nil {
+// resumeDelay handles unlocked records whose attempt has failed at their stored time. If that is in the
+// future, a clock is wrong, and they wait no longer than one whole delay.
+func (q *queue) resumeDelay(now time.Time, span sharestate.Change) {
+	q.delay(now, span, max(q.leader.host.Time().Sub(time.UnixMilli(span.Value.Returned)), 0))
+}
+
+// delay adds records to the pool, a part of whose delay has elapsed.
+func (q *queue) delay(now time.Time, span sharestate.Change, elapsed time.Duration) {
+	backoff := q.settings.Backoff
+	shortest := backoff.After(span.Value.Count)
+	d := &q.pool.delays
+
+	for offset := span.First; offset < span.Next; offset++ {
+		jitter := time.Duration(float64(shortest) * backoff.Jitter * fraction(offset, span.Value.Returned))
+		if left := shortest + jitter - elapsed; left > 0 {
+			heap.Push(d, delayed{offset: offset, end: now.Sub(d.origin) + left})
+		} else {
+			q.makeAvailable(only(offset), span.Value.Count)
+		}
+	}
+}
+
+// fraction returns a number from 0 to 1 that looks random, and that every leader computes alike.
+func fraction(offset batch.Offset, returned int64) float64 {
+	var source rand.PCG
+	source.Seed(uint64(returned), uint64(offset))
+	return float64(source.Uint64()>>11) / (1 << 53)
+}
+
+// endDelays makes the records available whose delay is over.
+func (q *queue) endDelays(now time.Time) {
+	d := &q.pool.delays
+	if len(d.records) == 0 || now.Before(d.nextEnd()) {
 		return
 	}
 
-	for _, span := range slices.Collect(q.locks.In(sharestate.AllOffsets)) {
-		if span.Value.session == &q.delayed {
-			q.unlock(span.Range, &q.delayed)
-		}
+	for len(d.records) > 0 && d.records[0].end <= now.Sub(d.origin) {
+		offset := heap.Pop(d).(delayed).offset
+		r, _ := q.group.Record(offset)
+		q.makeAvailable(only(offset), r.Count)
 	}
-
-	for _, r := range slices.Collect(q.available(share.Range{Next: q.group.Next}, q.group.Next)) {
-		if r.Count > 0 {
-			q.delay(now, r.Range, r.Count)
-		}
-	}
+	d.notBefore = now.Add(expiryPause)
 }
+
+// only returns the range of one offset.
+func only(offset batch.Offset) share.Range { return share.Range{First: offset, Next: offset + 1} }

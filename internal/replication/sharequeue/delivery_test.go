@@ -301,15 +301,15 @@ func TestEndedFetchesTakeNoTurn(t *testing.T) {
 	f.want(last, "offsets 0-4 (attempt 1)")
 }
 
-func TestTurnEndsBeforeALongRunOfFinishedRecords(t *testing.T) {
+func TestTurnLeavesOutFinishedRecords(t *testing.T) {
 	f := newFixture(t)
 	f.settings.MaxLocks = 2000
 	f.observe(func(l *Log) { l.HighWatermark = 5000 })
 	f.fetch(sessionID(1), upTo(1000))
 	f.wantAck(nil, sessionID(1), ack(share.Release, offset(0)), ack(share.Accept, offsets(1, 999)))
 
-	if turn := f.fetch(sessionID(1), upTo(500)).turn; !slices.Equal(turn, share.Ranges{offset(0)}) {
-		t.Errorf("the turn is %+v, want only offset 0", turn)
+	if turn := f.fetch(sessionID(1), upTo(500)).turn; !slices.Equal(turn, share.Ranges{offset(0), offsets(1000, 1498)}) {
+		t.Errorf("the turn is %+v, want offset 0 and 499 new ones", turn)
 	}
 }
 

@@ -21,7 +21,7 @@ var errTest = errors.New("injected failure")
 
 // fixture runs a Leader in virtual time, as its Partition and its Host.
 type fixture struct {
-	t      *testing.T
+	t      testing.TB
 	leader *Leader
 	now    time.Time
 	log    Log
@@ -31,6 +31,11 @@ type fixture struct {
 	stale, full bool
 	skew        time.Duration // of the time of day
 	hints       *HintBudget
+
+	// keyAt gives the records their keys, and the offsets in removed then have no record.
+	keyAt   func(batch.Offset) share.KeyHash
+	removed map[batch.Offset]bool
+	scanned int // keys that fetches have reported
 
 	committed sharestate.State
 	// inFlight has the proposed frames, which are committed at once unless slowDisk is set.
@@ -93,14 +98,15 @@ type letterWrite struct {
 }
 
 // newFixture returns a leader of a log with 100 offsets, whose group starts at 0.
-func newFixture(t *testing.T) *fixture {
+func newFixture(t testing.TB) *fixture {
 	f := &fixture{
 		t:        t,
 		now:      time.Unix(1000, 0),
 		log:      Log{LastStable: 100, HighWatermark: 100},
-		settings: share.Settings{LockDuration: 30 * time.Second, DeliveryLimit: 3, MaxLocks: 50},
+		settings: share.Settings{LockDuration: 30 * time.Second, DeliveryLimit: 3, MaxLocks: 50, StoresDelays: true},
 		position: share.Position{ID: share.StateID{1}},
 		holders:  map[uint64]*testHolder{},
+		removed:  map[batch.Offset]bool{},
 		hints:    NewHintBudget(32 << 20),
 	}
 	f.failOver()
@@ -258,7 +264,7 @@ func offsets(first, last batch.Offset) share.Range { return share.Range{First: f
 
 func offset(only batch.Offset) share.Range { return offsets(only, only) }
 
-// fetch is a request that reads exactly its turn, and finds a record at each offset. Its member
+// fetch is a request that reads exactly its turn, and finds a record at each offset that is not removed. Its member
 // is idle on all other nodes, so it follows an invitation at once.
 type fetch struct {
 	Fetch
@@ -304,15 +310,43 @@ func (f *fixture) start(r *fetch) *fetch {
 
 		r.turn, r.heldBack, r.err = o.Turn, r.heldBack || o.HeldBack, o.Err
 		if o.Turn.Len() > 0 && !r.slow && !r.gone {
-			a := Acquisition{Session: r.Session, Read: o.Turn, Records: o.Turn, Exact: true, Done: r.done}
-			a.MaxRecords = r.MaxRecords
-			a.LastAttempt = o.LastAttempt
+			a := f.describe(r, o)
 			f.Post(func(now time.Time) { f.leader.Acquire(now, a) })
 		}
 		return !r.gone
 	}
 	f.step(func(now time.Time) { f.leader.Fetch(now, r.Fetch) })
 	return r
+}
+
+// describe reads a turn.
+func (f *fixture) describe(r *fetch, o Offer) Acquisition {
+	a := Acquisition{
+		Session: r.Session, Read: o.Turn, Records: o.Turn, Secret: o.Secret,
+		MaxRecords: r.MaxRecords, Exact: true, LastAttempt: o.LastAttempt, Done: r.done,
+	}
+	if f.keyAt == nil {
+		return a
+	}
+
+	a.Records = nil
+	for _, read := range o.Turn {
+		for at := read.First; at < read.Next; at++ {
+			if f.removed[at] {
+				continue
+			}
+			if last := len(a.Records) - 1; last >= 0 && a.Records[last].Next == at {
+				a.Records[last].Next++
+			} else {
+				a.Records = append(a.Records, offset(at))
+			}
+			if o.Secret.Exists() {
+				a.Keys = append(a.Keys, f.keyAt(at))
+			}
+		}
+	}
+	f.scanned += len(a.Keys)
+	return a
 }
 
 func (f *fixture) fetch(id sessionID, records upTo) *fetch {

@@ -34,8 +34,10 @@ type invitations struct {
 	since, nextDrain time.Time
 }
 
-// isLastAttempt reports whether the next delivery of available records would be their last.
-func (q *queue) isLastAttempt(r share.Acquired) bool { return q.settings.Exhausts(r.Count.Next()) }
+// isLastAttempt reports whether the next delivery of a record with that many so far would be its last.
+func (q *queue) isLastAttempt(count share.DeliveryCount) bool {
+	return q.settings.Exhausts(count.Next())
+}
 
 // note is told whether a last attempt waits.
 func (i *invitations) note(now time.Time, waiting bool) {

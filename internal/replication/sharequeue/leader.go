@@ -95,6 +95,7 @@ func (l *Leader) Close() {
 		q.rejectFetches(share.ErrNotLeader)
 		q.frames.abandon()
 		q.dropLocks()
+		q.dropCursors()
 	}
 }
 
@@ -109,14 +110,13 @@ func (l *Leader) Progress() (all []share.Progress) {
 // Export describes one group of the committed state, with its Deliveries. The result is zero if the
 // group has no state.
 func (l *Leader) Export(now time.Time, group string) share.Progress {
-	groups := l.partition.Committed().Groups()
-	at := slices.IndexFunc(groups, func(g *sharestate.Group) bool { return g.Name == group })
-	if at < 0 {
+	g := l.committedGroup(group)
+	if g == nil {
 		return share.Progress{}
 	}
 
-	p := l.progressOf(groups[at])
-	p.Deliveries = groups[at].Deliveries(p.Start)
+	p := l.progressOf(g)
+	p.Deliveries = g.Deliveries(p.Start)
 
 	// An earlier leader may have written a dead letter without finishing its record. Only this cluster
 	// would recognize a second one, so that must not wait for Maintain.
@@ -126,19 +126,33 @@ func (l *Leader) Export(now time.Time, group string) share.Progress {
 	return p
 }
 
+// committedGroup returns a group's committed state, or nil.
+func (l *Leader) committedGroup(name string) *sharestate.Group {
+	for _, g := range l.partition.Committed().Groups() {
+		if g.Name == name {
+			return g
+		}
+	}
+	return nil
+}
+
 func (l *Leader) progressOf(g *sharestate.Group) share.Progress {
 	p := share.Progress{Group: g.Name, Position: g.Position()}
-	p.Lag, p.DeadLetters = g.Backlog(share.Range{First: l.log.Start, Next: l.log.HighWatermark}, l.log.Gaps)
+	p.Lag, p.DeadLetters = g.Backlog(l.log.offsets(), l.log.Gaps)
+	p.Held, p.Blocked = g.Holds(l.log.offsets())
 	if at, found := l.search(g.Name); found {
-		p.Delayed = l.queues[at].delayed.locks
-		p.Locked = l.queues[at].locks.Offsets() - p.Delayed
+		q := l.queues[at]
+		p.Delayed = int64(q.pool.delays.Len())
+		p.Locked = q.locks.Offsets()
+		p.Stop = q.stop()
 	}
 
-	// Records that retention has passed are finished soon, unless they await a dead letter.
+	// Records that retention has passed are finished soon, unless they have failed or others wait for them.
 	p.Start = max(p.Start, l.log.Start)
 	for span := range g.Unfinished(share.Range{Next: l.log.Start}) {
-		if span.Value.Status != sharestate.Open {
-			p.Start = min(p.Start, span.First)
+		if span.Value.Status != sharestate.Open || span.Value.Last > 0 {
+			p.Start = span.First
+			break
 		}
 	}
 	return p

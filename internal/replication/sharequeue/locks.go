@@ -9,8 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/sharestate"
 )
 
-// expiryPause is the least time between two searches for expired locks. During an outage, each of
-// thousands of records can have a delay that ends at another time.
+// expiryPause is the least time between two searches for expired locks, or for delays that are over.
+// During an outage, each of thousands of records has a delay that ends at another time.
 const expiryPause = 20 * time.Millisecond
 
 // lock reserves a record for a session.
@@ -47,7 +47,7 @@ func (q *queue) unlock(r share.Range, s *session) {
 	s.holder.AddLocks(-r.Len())
 }
 
-// dropLocks ends all locks and delays, without counting an attempt as failed.
+// dropLocks ends all locks, without counting an attempt as failed.
 func (q *queue) dropLocks() {
 	for span := range q.locks.In(sharestate.AllOffsets) {
 		s := span.Value.session
@@ -110,7 +110,7 @@ func (q *queue) holds(s *session, r share.Range) bool {
 	return held > 0 && held == r.Len()
 }
 
-// applyAck applies one acknowledgment, and reports whether it has added a change to the next frame.
+// applyAck applies one acknowledgment, and reports whether its response must wait for the next frame.
 func (q *queue) applyAck(now time.Time, s *session, ack share.Ack) (wrote bool) {
 	if ack.Type == share.Renew {
 		q.setLock(ack.Range, q.newLock(now, s))
@@ -120,7 +120,7 @@ func (q *queue) applyAck(now time.Time, s *session, ack share.Ack) (wrote bool) 
 	q.unlock(ack.Range, s)
 	switch ack.Type {
 	case share.Accept:
-		q.change(ack.Range, sharestate.Record{Status: sharestate.Finished})
+		q.finish(ack.Range)
 		q.frames.count(share.Accepted, ack.Len())
 	case share.Reject:
 		q.fail(ack.Range, sharestate.Rejected)
@@ -142,7 +142,8 @@ func (q *queue) giveBack(now time.Time, r share.Range, outcome share.Outcome, ma
 			q.frames.count(share.Exhausted, span.Len())
 			returned -= span.Len()
 		} else {
-			q.delay(now, span.Range, span.Value.Count)
+			q.startDelay(now, span)
+			q.trimHints(span.Value)
 		}
 	}
 
@@ -150,16 +151,6 @@ func (q *queue) giveBack(now time.Time, r share.Range, outcome share.Outcome, ma
 		q.leader.host.Count(q.name, outcome, returned)
 	}
 	return returned < r.Len()
-}
-
-// fail finishes records for good, or has them await their dead letters if the group has a topic for
-// those.
-func (q *queue) fail(r share.Range, status sharestate.Status) {
-	if q.settings.DeadLetterTopic == "" {
-		status = sharestate.Finished
-		q.frames.drop(r)
-	}
-	q.change(r, sharestate.Record{Status: status})
 }
 
 func (q *queue) expireLocks(now time.Time) {
@@ -220,11 +211,10 @@ func (q *queue) endLocks(now time.Time, matches func(lock) bool) {
 	for _, span := range ended {
 		s := span.Value.session
 		q.unlock(span.Range, s)
-		if s != &q.delayed {
-			// A holder that has just lost its excuse may have been paused in exchange, so the lock must
-			// still match afterward.
-			failed := s.lastAttempt && !s.holder.Excused() && matches(span.Value)
-			q.giveBack(now, span.Range, share.Expired, mayWrite && failed)
-		}
+
+		// A holder that has just lost its excuse may have been paused in exchange, so the lock must
+		// still match afterward.
+		failed := s.lastAttempt && !s.holder.Excused() && matches(span.Value)
+		q.giveBack(now, span.Range, share.Expired, mayWrite && failed)
 	}
 }

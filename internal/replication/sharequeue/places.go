@@ -138,7 +138,7 @@ func (q *queue) giveWay(now time.Time, parked share.Position) {
 		q.calls.place.pause = 0
 		return
 	}
-	if !q.replaceState(share.Position{}) {
+	if !q.replaceState(now, share.Position{}) {
 		return
 	}
 

@@ -1,9 +1,9 @@
 package sharequeue
 
 import (
-	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/sharestate"
@@ -22,16 +22,20 @@ type queue struct {
 
 	sessions map[uint64]*session
 	locks    sharestate.Spans[lock]
-	// delayed has the locks of the records that wait for their next attempt.
-	delayed session
 	// firstExpiry is when to search for expired locks next, or zero if no lock has a deadline.
 	firstExpiry time.Time
+
+	pool pool
+	// cursors is nil unless group is ordered.
+	cursors *cursors
 
 	turns       turns
 	invitations invitations
 	frames      frames
 	calls       calls
 	letters     letters
+
+	deletedLog loglimit.Limiter
 
 	touched bool
 	// timer is when the earliest pending timer fires, or zero.
@@ -53,14 +57,9 @@ type session struct {
 }
 
 func newQueue(l *Leader, name string, group *sharestate.Group) *queue {
-	return &queue{
-		leader:   l,
-		name:     name,
-		group:    group,
-		sessions: map[uint64]*session{},
-		delayed:  session{holder: noHolder{}},
-		letters:  letters{due: true},
-	}
+	q := &queue{leader: l, name: name, group: group, sessions: map[uint64]*session{}, letters: letters{due: true}}
+	q.loadCursors()
+	return q
 }
 
 // unused reports whether the queue holds nothing that a new one would lack.
@@ -78,14 +77,16 @@ func (q *queue) touch(now time.Time) {
 
 	q.loadSettings(now)
 	q.expireLocks(now)
+	q.endDelays(now)
 	q.finishDeleted()
 }
 
+// loadSettings also fills the pool at the queue's first step, because no delivery limit is 0.
 func (q *queue) loadSettings(now time.Time) {
-	backoff := q.settings.Backoff
+	before := q.settings
 	q.settings = q.leader.host.Settings(q.name, q.defaults)
-	if q.settings.Backoff != backoff {
-		q.restartDelays(now)
+	if q.settings.Backoff != before.Backoff || q.settings.DeliveryLimit != before.DeliveryLimit {
+		q.fillPool(now)
 	}
 }
 
@@ -101,6 +102,10 @@ func (q *queue) endStep(now time.Time) {
 	q.touched = false
 	q.callCoordinator(now)
 	q.writeDeadLetters(now)
+	q.switchOrder(now)
+	if q.leader.closed {
+		return
+	}
 
 	// A request often acknowledges some records and fetches the next. If it has got a turn, its
 	// acknowledgments wait for that turn's end, and so share one frame with its deliveries.
@@ -114,6 +119,7 @@ func (q *queue) endStep(now time.Time) {
 	}
 
 	q.wakeAt(now, q.firstExpiry)
+	q.wakeAt(now, q.pool.delays.nextEnd())
 	if q.turns.holder != nil {
 		q.wakeAt(now, q.turns.ends)
 	}
@@ -135,31 +141,4 @@ func (q *queue) wakeAt(now, at time.Time) {
 			}
 		})
 	})
-}
-
-// finishDeleted finishes the available records below the log start offset. Locked ones stay, because
-// their members can still acknowledge them.
-func (q *queue) finishDeleted() {
-	l := q.leader
-	if q.group == nil || q.group.Position().Start >= l.log.Start {
-		return
-	}
-
-	deleted := slices.Collect(q.available(share.Range{Next: l.log.Start}, q.group.Next))
-	if len(deleted) == 0 || !q.mayWrite(len(deleted)) {
-		return
-	}
-
-	var records int64
-	for _, r := range deleted {
-		q.change(r.Range, sharestate.Record{Status: sharestate.Finished})
-		records += l.records(r.Range)
-	}
-	if records == 0 {
-		return
-	}
-
-	q.frames.count(share.Deleted, records)
-	l.logger.Warn("records were deleted before a share group finished them", "share_group", q.name,
-		"records", records, "first_offset", int64(deleted[0].First), "log_start_offset", int64(l.log.Start))
 }

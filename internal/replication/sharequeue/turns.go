@@ -2,13 +2,10 @@ package sharequeue
 
 import (
 	"cmp"
-	"iter"
 	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
-	"github.com/oncemq/oncemq/internal/replication/sharestate"
 )
 
 const (
@@ -16,9 +13,6 @@ const (
 	turnDuration = 100 * time.Millisecond
 	// writePause is how long a queue offers no turn after it could not write.
 	writePause = 500 * time.Millisecond
-	// turnGapMax is the longest run of unavailable offsets inside a turn. The fetch would read all
-	// of them in vain.
-	turnGapMax = 256
 )
 
 // turns decides which fetch reads next.
@@ -28,6 +22,8 @@ type turns struct {
 	// holder is the session that reads, until ends at the latest, or nil.
 	holder *session
 	ends   time.Time
+	// count is the number of turns that fetches have taken.
+	count uint64
 	// ended means that a turn has ended since the queue last proposed.
 	ended       bool
 	pausedUntil time.Time
@@ -84,14 +80,20 @@ func (q *queue) offerTurn(now time.Time) {
 		return
 	}
 
-	first := q.firstAvailable()
-	q.invitations.note(now, first.lastAttempt.Len() > 0)
-	if first == (firstRecords{}) {
+	if q.group == nil {
 		q.dismissReserved()
 		return
 	}
 
-	if !now.Before(t.pausedUntil) && q.leader.partition.MetadataStale() {
+	lastAttempt := q.firstLastAttempt()
+	q.invitations.note(now, lastAttempt.Len() > 0 && !q.settings.Paused)
+	if lastAttempt.Len() == 0 && !q.recordsWait() {
+		q.dismissReserved()
+		return
+	}
+
+	// Nothing tells the queue when either of these ends, so it looks again after a pause.
+	if !now.Before(t.pausedUntil) && (q.settings.Paused || q.leader.partition.MetadataStale()) {
 		t.pausedUntil = now.Add(writePause)
 	}
 	if now.Before(t.pausedUntil) {
@@ -101,27 +103,41 @@ func (q *queue) offerTurn(now time.Time) {
 		return
 	}
 
-	q.dropFetches(func(s *session) bool { return t.holder == nil && q.offerTo(now, s, first) })
+	q.dropFetches(func(s *session) bool { return t.holder == nil && q.offerTo(now, s, lastAttempt) })
+	if q.cursors != nil && !q.mayScan(now) {
+		q.wakeAt(now, q.cursors.notBefore)
+	}
 }
 
-// offerTo tells a fetch whether it can have one of the first records, and reports whether that has
-// ended its wait.
-func (q *queue) offerTo(now time.Time, s *session, first firstRecords) (over bool) {
+// recordsWait reports whether any record that is not a last attempt waits for a turn, a free lock or the
+// head of its key.
+func (q *queue) recordsWait() bool {
+	return q.pool.fresh.Offsets()+q.pool.returned.Offsets()+q.unread().Len() > 0 || q.group.Waiting() > 0
+}
+
+// firstLastAttempt returns the first record that waits for its last attempt, or none.
+func (q *queue) firstLastAttempt() share.Acquired {
+	for span := range q.pool.last.In(q.readable()) {
+		return share.Acquired{Range: only(span.First), Count: span.Value}
+	}
+	return share.Acquired{}
+}
+
+// offerTo tells a fetch whether it can have a turn, and reports whether that has ended its wait.
+func (q *queue) offerTo(now time.Time, s *session, lastAttempt share.Acquired) (over bool) {
 	f := s.fetch
-	lastAttemptWaits := first.lastAttempt.Len() > 0 && q.freeLocks() > 0
+	lastAttemptWaits := lastAttempt.Len() > 0 && q.freeLocks() > 0
 
 	switch {
 	case now.After(f.expires):
 	case !q.joined(s):
 		return false
-	case f.Mode == Reserved && q.allowance(s, first.lastAttempt) > 0:
-		offset := first.lastAttempt.First
-		q.giveTurn(now, s, share.Range{First: offset, Next: offset + 1})
+	case f.Mode == Reserved && lastAttemptWaits && q.allowance(s, lastAttempt) > 0:
+		q.giveTurn(now, s, plan{offsets: share.Ranges{lastAttempt.Range}})
 	case f.Mode == Reserved:
 		f.Offer(Offer{NoLastAttempt: true})
 	case lastAttemptWaits && q.invitations.invite(now, s):
-	case q.allowance(s, first.ordinary) > 0:
-		q.giveTurn(now, s, q.turnFor(s, first.ordinary))
+	case q.giveTurn(now, s, q.planTurn(now, s)):
 	case (s.locks > 0 || lastAttemptWaits) && !f.heldBack:
 		f.heldBack = true
 		return !f.Offer(Offer{HeldBack: true})
@@ -131,96 +147,31 @@ func (q *queue) offerTo(now time.Time, s *session, first firstRecords) (over boo
 	return true
 }
 
-func (q *queue) giveTurn(now time.Time, s *session, turn share.Range) {
+// giveTurn offers a plan to a fetch, and returns false if the plan is empty.
+func (q *queue) giveTurn(now time.Time, s *session, p plan) bool {
+	if len(p.offsets) == 0 {
+		return false
+	}
+
 	f := s.fetch
-	if f.Offer(Offer{Turn: share.Ranges{turn}, LastAttempt: f.Mode == Reserved, ReadCommitted: q.settings.ReadCommitted}) {
-		q.turns.holder = s
-		q.turns.ends = now.Add(turnDuration)
-		q.wakeAt(now, q.turns.ends)
+	o := Offer{Turn: p.offsets, LastAttempt: f.Mode == Reserved, ReadCommitted: q.settings.ReadCommitted}
+	if p.scans {
+		o.Secret = q.group.Secret
 	}
-}
-
-// turnFor returns the offsets that a fetch should read, unless it is Reserved.
-func (q *queue) turnFor(s *session, first share.Acquired) share.Range {
-	turn := share.Range{First: first.First, Next: first.First}
-	wanted := int64(s.fetch.MaxRecords)
-
-	for r := range q.deliverable(sharestate.AllOffsets) {
-		if q.isLastAttempt(r) {
-			continue
-		}
-		if wanted <= 0 || r.First-turn.Next > turnGapMax {
-			break
-		}
-
-		n := min(q.allowance(s, r), wanted)
-		if n > 0 {
-			turn.Next = r.First + batch.Offset(n)
-		}
-		if n < r.Len() {
-			break
-		}
-		wanted -= n
-	}
-	return turn
-}
-
-// firstRecords has the first available records of each kind. Either range may be empty.
-type firstRecords struct{ ordinary, lastAttempt share.Acquired }
-
-func (q *queue) firstAvailable() (first firstRecords) {
-	if q.group == nil {
-		return first
+	if !f.Offer(o) {
+		return true
 	}
 
-	for r := range q.deliverable(sharestate.AllOffsets) {
-		switch last := q.isLastAttempt(r); {
-		case last && first.lastAttempt.Len() == 0:
-			first.lastAttempt = r
-		case !last && first.ordinary.Len() == 0:
-			first.ordinary = r
-		}
+	q.turns.holder = s
+	q.turns.ends = now.Add(turnDuration)
+	q.wakeAt(now, q.turns.ends)
+	if !o.LastAttempt {
+		q.turns.count++
 	}
-	return first
-}
 
-// deliverable yields the available offsets of r that the group may read.
-func (q *queue) deliverable(r share.Range) iter.Seq[share.Acquired] {
-	log := &q.leader.log
-	readable := share.Range{First: log.Start, Next: log.HighWatermark}
-	if q.settings.ReadCommitted {
-		readable.Next = log.LastStable
+	// One key's rescan can take thousands of turns, so the keys rotate.
+	if c := q.cursors; p.rescans {
+		c.seeking = append(c.seeking[1:], c.seeking[0])
 	}
-	return q.available(r.Within(readable), max(q.group.Next, log.Start))
-}
-
-// available yields the open offsets of r that have no lock, ascending and with the number of their
-// deliveries so far. Offsets from next on are included only if r has next, so that no first delivery
-// skips a record. The loop must not change the queue.
-func (q *queue) available(r share.Range, next batch.Offset) iter.Seq[share.Acquired] {
-	return func(yield func(share.Acquired) bool) {
-		for span := range q.group.Unfinished(r) {
-			if span.Value.Status == sharestate.Open && !q.eachUnlocked(span.Range, span.Value.Count, yield) {
-				return
-			}
-		}
-
-		if r.First <= next && next < r.Next {
-			yield(share.Acquired{Range: share.Range{First: next, Next: r.Next}})
-		}
-	}
-}
-
-// eachUnlocked yields the parts of r that have no lock, and returns false once yield does.
-func (q *queue) eachUnlocked(r share.Range, count share.DeliveryCount, yield func(share.Acquired) bool) bool {
-	rest := share.Acquired{Range: r, Count: count}
-	for locked := range q.locks.In(r) {
-		before := rest
-		before.Next = locked.First
-		if before.Len() > 0 && !yield(before) {
-			return false
-		}
-		rest.First = locked.Next
-	}
-	return rest.Len() == 0 || yield(rest)
+	return true
 }

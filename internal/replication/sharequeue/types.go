@@ -34,7 +34,7 @@ type Holder interface {
 	Excused() bool
 }
 
-// noHolder is the Holder of a session without one, such as queue.delayed.
+// noHolder is the Holder of a session without one.
 type noHolder struct{}
 
 func (noHolder) AddLocks(int64)           {}
@@ -193,6 +193,9 @@ type Log struct {
 	Compacted batch.Offset
 	Gaps      gaps.List
 }
+
+// offsets returns the offsets of the committed records.
+func (l *Log) offsets() share.Range { return share.Range{First: l.Start, Next: l.HighWatermark} }
 
 // Config has what a Leader needs.
 type Config struct {

@@ -12,10 +12,15 @@ import (
 // state at its start offset. They name the finished records too, so an offset that they leave out stays
 // unfinished, whatever start offset comes with them. docs/design/formats.md describes the bytes.
 
-// formRuns is the first byte of Deliveries that list runs of adjacent offsets.
-const formRuns = 1
+// The first byte of Deliveries, which list runs of adjacent offsets.
+const (
+	formRuns = 1
+	// formOrderedRuns also has the secret. The records between its heads count as Finished.
+	formOrderedRuns = 2
+)
 
-// Deliveries returns the state of the offsets from start on.
+// Deliveries returns the state of the offsets from start on, which must not be above a head that has
+// waiting records. It leaves out when attempts have failed, because another cluster has another clock.
 func (g *Group) Deliveries(start batch.Offset) share.Deliveries {
 	if start >= g.Next {
 		return ""
@@ -23,29 +28,26 @@ func (g *Group) Deliveries(start batch.Offset) share.Deliveries {
 
 	b := binary.AppendUvarint([]byte{formRuns}, uint64(g.Next))
 	b = binary.AppendUvarint(b, uint64(start))
-
-	at := start
-	for span := range g.Unfinished(share.Range{First: start, Next: g.Next}) {
-		b = appendRun(b, int64(span.First-at), Record{Status: Finished})
-		b = appendRun(b, span.Len(), span.Value)
-		at = span.Next
-	}
-	return share.Deliveries(appendRun(b, int64(g.Next-at), Record{Status: Finished}))
-}
-
-func appendRun(dst []byte, length int64, r Record) []byte {
-	if length == 0 {
-		return dst
+	if g.Secret.Exists() {
+		b[0] = formOrderedRuns
+		b = append(b, g.Secret[:]...)
 	}
 
-	dst = binary.AppendUvarint(dst, uint64(length))
-	dst = binary.AppendUvarint(dst, uint64(r.Status))
-	return binary.AppendUvarint(dst, uint64(r.Count))
+	// Without those times, neighbors may have become equal.
+	var runs Spans[Record]
+	for _, c := range g.appendChanges(nil, share.Range{First: start, Next: g.Next}) {
+		c.Value.Returned = 0
+		runs.Set(c.Range, c.Value)
+	}
+	for run := range runs.In(AllOffsets) {
+		b = appendRun(b, run)
+	}
+	return share.Deliveries(b)
 }
 
 // ValidDeliveries reports whether d is a result of Group.Deliveries, within share.DeliveriesBytesMax.
 func ValidDeliveries(d share.Deliveries) bool {
-	changes := parseDeliveries(d)
+	_, changes := parseDeliveries(d)
 	if len(changes) == 0 {
 		return d == ""
 	}
@@ -54,25 +56,30 @@ func ValidDeliveries(d share.Deliveries) bool {
 	return NewGroup("", share.Position{Start: start, Deliveries: d}).Deliveries(start) == d
 }
 
-// parseDeliveries returns the ascending changes of d, or none if d is empty or cannot be decoded.
-func parseDeliveries(encoded share.Deliveries) (changes []Change) {
+// parseDeliveries returns the secret and the ascending changes of d. Both are zero if d is empty or
+// cannot be decoded.
+func parseDeliveries(encoded share.Deliveries) (secret share.Secret, changes []Change) {
 	if encoded == "" || len(encoded) > share.DeliveriesBytesMax {
-		return nil
+		return share.Secret{}, nil
 	}
 
 	r := fields.NewReader([]byte(encoded))
-	r.Require(r.Number(formRuns) == formRuns)
+	form := r.Number(formOrderedRuns)
 	next := readOffset(r)
 	at := readOffset(r)
+	if form == formOrderedRuns {
+		secret = r.Uuid()
+	}
+	r.Require(at < next && (form == formRuns || secret.Exists()))
 
 	for len(r.Src) > 0 && r.Require(at < next) {
-		c := readSpanAt(r, at, next, Finished)
+		c := readSpanAt(r, at, next, secret.Exists())
 		changes = append(changes, c)
 		at = c.Next
 	}
 
 	if !r.Ok() || at != next {
-		return nil
+		return share.Secret{}, nil
 	}
-	return changes
+	return secret, changes
 }

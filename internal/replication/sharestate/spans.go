@@ -6,11 +6,19 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
 // AllOffsets includes every offset of a partition.
 var AllOffsets = share.Range{Next: math.MaxInt64}
+
+// A change moves the spans of only one chunk, so it stays cheap among 100,000 delayed records. A full
+// chunk is split, and neighbors are joined if they have at most chunkJoin spans together.
+const (
+	chunkMax  = 64
+	chunkJoin = 48
+)
 
 // Span is a range of offsets that have the same value.
 type Span[V comparable] struct {
@@ -21,7 +29,7 @@ type Span[V comparable] struct {
 // Spans maps offsets to values. Neighbors with equal values are merged, so equal maps have equal
 // spans. The zero value is empty.
 type Spans[V comparable] struct {
-	list    []Span[V] // ascending, and none is empty
+	chunks  [][]Span[V] // ascending, and no chunk or span is empty
 	offsets int64
 }
 
@@ -31,18 +39,35 @@ func (s *Spans[V]) Offsets() int64 { return s.offsets }
 // In yields the parts of the spans that are within r, ascending. The loop must not change s.
 func (s *Spans[V]) In(r share.Range) iter.Seq[Span[V]] {
 	return func(yield func(Span[V]) bool) {
-		for _, span := range s.list[s.firstIn(r):] {
-			span.Range = span.Within(r)
-			if span.Len() == 0 || !yield(span) {
-				return
+		for c, i := s.search(r.First); c < len(s.chunks); c, i = c+1, 0 {
+			for _, span := range s.chunks[c][i:] {
+				span.Range = span.Within(r)
+				if span.Len() == 0 || !yield(span) {
+					return
+				}
 			}
 		}
 	}
 }
 
-// firstIn returns the position of the first span that ends after the start of r.
-func (s *Spans[V]) firstIn(r share.Range) int {
-	return sort.Search(len(s.list), func(i int) bool { return s.list[i].Next > r.First })
+// At returns the value of an offset, and whether it has one.
+func (s *Spans[V]) At(offset batch.Offset) (value V, found bool) {
+	if c, i := s.search(offset); c < len(s.chunks) && s.chunks[c][i].First <= offset {
+		return s.chunks[c][i].Value, true
+	}
+	return value, false
+}
+
+// search returns the chunk and the index of the first span that ends after an offset. Without such a
+// span it returns the number of chunks, and 0.
+func (s *Spans[V]) search(offset batch.Offset) (c, i int) {
+	c = sort.Search(len(s.chunks), func(c int) bool { return s.chunks[c][len(s.chunks[c])-1].Next > offset })
+	if c == len(s.chunks) {
+		return c, 0
+	}
+
+	chunk := s.chunks[c]
+	return c, sort.Search(len(chunk), func(i int) bool { return chunk[i].Next > offset })
 }
 
 // Set gives the offsets of r a value.
@@ -51,19 +76,34 @@ func (s *Spans[V]) Set(r share.Range, value V) {
 		return
 	}
 
-	from := s.cut(r)
-	to := from
+	c, i := s.cut(r)
 	s.offsets += r.Len()
 
-	if from > 0 && s.list[from-1].Next == r.First && s.list[from-1].Value == value {
-		from--
-		r.First = s.list[from].First
+	before := s.before(c, i)
+	joinsBefore := before != nil && before.Next == r.First && before.Value == value
+	joinsAfter := c < len(s.chunks) && s.chunks[c][i].First == r.Next && s.chunks[c][i].Value == value
+	switch {
+	case joinsBefore && joinsAfter:
+		before.Next = s.chunks[c][i].Next
+		s.remove(c, i, i+1)
+	case joinsBefore:
+		before.Next = r.Next
+	case joinsAfter:
+		s.chunks[c][i].First = r.First
+	default:
+		s.insert(c, i, Span[V]{r, value})
 	}
-	if to < len(s.list) && s.list[to].First == r.Next && s.list[to].Value == value {
-		r.Next = s.list[to].Next
-		to++
+}
+
+// before returns the span that precedes a result of search, or nil.
+func (s *Spans[V]) before(c, i int) *Span[V] {
+	switch {
+	case i > 0:
+		return &s.chunks[c][i-1]
+	case c > 0:
+		return &s.chunks[c-1][len(s.chunks[c-1])-1]
 	}
-	s.list = slices.Replace(s.list, from, to, Span[V]{r, value})
+	return nil
 }
 
 // Delete removes the values of the offsets of r.
@@ -73,32 +113,89 @@ func (s *Spans[V]) Delete(r share.Range) {
 	}
 }
 
-// cut removes r, and returns the position of the first span after it.
-func (s *Spans[V]) cut(r share.Range) int {
-	from := s.firstIn(r)
-	to := from
-	for ; to < len(s.list) && s.list[to].First < r.Next; to++ {
-		s.offsets -= s.list[to].Within(r).Len()
-	}
-	if from == to {
-		return from
-	}
+// cut removes r, and returns the place of the first span after it, like search.
+func (s *Spans[V]) cut(r share.Range) (c, i int) {
+	for {
+		c, i = s.search(r.First)
+		if c == len(s.chunks) || s.chunks[c][i].First >= r.Next {
+			return c, i
+		}
 
-	// The first and the last of these spans may reach beyond r.
-	kept := make([]Span[V], 0, 2)
-	after := from
-	if before := s.list[from]; before.First < r.First {
-		before.Next = r.First
-		kept = append(kept, before)
-		after++
-	}
-	if rest := s.list[to-1]; rest.Next > r.Next {
-		rest.First = r.Next
-		kept = append(kept, rest)
-	}
+		chunk := s.chunks[c]
+		span := chunk[i]
+		s.offsets -= span.Within(r).Len()
 
-	s.list = slices.Replace(s.list, from, to, kept...)
-	return after
+		switch {
+		case span.First < r.First && span.Next > r.Next:
+			chunk[i].First = r.Next
+			span.Next = r.First
+			s.insert(c, i, span)
+		case span.First < r.First:
+			chunk[i].Next = r.First
+		case span.Next > r.Next:
+			chunk[i].First = r.Next
+			return c, i
+		default:
+			end := i + 1
+			for ; end < len(chunk) && chunk[end].Next <= r.Next; end++ {
+				s.offsets -= chunk[end].Len()
+			}
+			s.remove(c, i, end)
+		}
+	}
 }
 
-func (s *Spans[V]) clone() Spans[V] { return Spans[V]{list: slices.Clone(s.list), offsets: s.offsets} }
+// insert adds a span at a result of search.
+func (s *Spans[V]) insert(c, i int, span Span[V]) {
+	if c == len(s.chunks) {
+		if c == 0 || len(s.chunks[c-1]) == chunkMax {
+			s.chunks = append(s.chunks, nil)
+		}
+		c = len(s.chunks) - 1
+		i = len(s.chunks[c])
+	}
+
+	if chunk := s.chunks[c]; len(chunk) == chunkMax {
+		const half = chunkMax / 2
+		s.chunks = slices.Insert(s.chunks, c+1, slices.Clone(chunk[half:]))
+		s.chunks[c] = slices.Delete(chunk, half, chunkMax)
+		if i > half {
+			c++
+			i -= half
+		}
+	}
+	s.chunks[c] = slices.Insert(s.chunks[c], i, span)
+}
+
+// remove removes some spans of a chunk.
+func (s *Spans[V]) remove(c, from, to int) {
+	s.chunks[c] = slices.Delete(s.chunks[c], from, to)
+
+	switch n := len(s.chunks[c]); {
+	case n == 0:
+	case c > 0 && len(s.chunks[c-1])+n <= chunkJoin:
+		s.chunks[c-1] = append(s.chunks[c-1], s.chunks[c]...)
+	case c+1 < len(s.chunks) && n+len(s.chunks[c+1]) <= chunkJoin:
+		s.chunks[c] = append(s.chunks[c], s.chunks[c+1]...)
+		c++
+	default:
+		return
+	}
+	s.chunks = slices.Delete(s.chunks, c, c+1)
+}
+
+// count returns the number of spans.
+func (s *Spans[V]) count() (n int) {
+	for _, chunk := range s.chunks {
+		n += len(chunk)
+	}
+	return n
+}
+
+func (s *Spans[V]) clone() Spans[V] {
+	clone := Spans[V]{offsets: s.offsets}
+	for _, chunk := range s.chunks {
+		clone.chunks = append(clone.chunks, slices.Clone(chunk))
+	}
+	return clone
+}

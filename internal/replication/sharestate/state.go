@@ -5,136 +5,26 @@
 // accepted all but 4, has the next offset 10 and one unfinished record, 4, with a delivery count of
 // 1. Who holds that record's lock is not stored; see package sharequeue.
 //
+// An ordered group lists only each key's head, with a Cursor that stands for the key's later records.
+// So its state grows with the unfinished keys, and not with their backlog; see ordered.go.
+//
 // # Invariants
 //
-//  1. An offset that no frame names stays unfinished, so a lost frame skips no record.
-//  2. Under one state ID, a record's status and delivery count never decrease. A frame that is
-//     applied again therefore changes nothing.
+//  1. A lost frame skips no record. An offset that no frame names stays unfinished, and an ordered
+//     group ignores the frames after a lost one.
+//  2. A frame that is applied again changes nothing. It can only raise a record's status and delivery
+//     count, or in an ordered group it has an outdated number.
 //  3. Every frame can be applied to every state.
 package sharestate
 
 import (
 	"cmp"
 	"hash/fnv"
-	"iter"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
-
-// Status is how far a record has come. The numbers are stored, and never change.
-type Status uint8
-
-// The statuses, in the order in which one may replace another.
-const (
-	// Open records can be delivered, unless they are locked.
-	Open Status = iota
-	// Rejected and Exhausted records await a dead letter.
-	Rejected
-	Exhausted
-	Finished
-)
-
-// Record is the state of one offset.
-type Record struct {
-	Status Status
-	Count  share.DeliveryCount
-}
-
-// Change raises the state of a range of offsets.
-type Change = Span[Record]
-
-// Group is the state of one share group.
-type Group struct {
-	Name string
-	ID   share.StateID
-	// Next is the first offset that no frame has named.
-	Next batch.Offset
-
-	unfinished Spans[Record] // all below Next
-}
-
-// NewGroup returns the state of a group that starts at a position. It ignores Deliveries that it cannot
-// decode, which leaves their records unfinished.
-func NewGroup(name string, p share.Position) *Group {
-	g := &Group{Name: name, ID: p.ID, Next: p.Start}
-	for _, c := range parseDeliveries(p.Deliveries) {
-		g.Apply(c)
-	}
-	return g
-}
-
-// Position returns the state ID and the first offset that is not finished.
-func (g *Group) Position() share.Position {
-	for first := range g.unfinished.In(AllOffsets) {
-		return share.Position{ID: g.ID, Start: first.First}
-	}
-	return share.Position{ID: g.ID, Start: g.Next}
-}
-
-// Unfinished yields the unfinished records of r that are below Next. The loop must not change g.
-func (g *Group) Unfinished(r share.Range) iter.Seq[Span[Record]] { return g.unfinished.In(r) }
-
-// UnfinishedCount returns the number of unfinished offsets below Next.
-func (g *Group) UnfinishedCount() int64 { return g.unfinished.Offsets() }
-
-// Backlog counts the unfinished records in a log's range of offsets, and those among them that await a
-// dead letter. The latter also count below that range.
-func (g *Group) Backlog(log share.Range, known gaps.List) (lag, deadLetters int64) {
-	records := func(r share.Range) int64 {
-		if r = r.Within(log); r.Len() == 0 {
-			return 0
-		}
-		return known.Records(r.First, r.Next)
-	}
-
-	lag = records(share.Range{First: g.Next, Next: log.Next})
-	for span := range g.Unfinished(AllOffsets) {
-		if span.Value.Status == Open {
-			lag += records(span.Range)
-		} else {
-			deadLetters += span.Len()
-		}
-	}
-	return lag + deadLetters, deadLetters
-}
-
-// Apply makes one change. It does not affect records that are already finished.
-func (g *Group) Apply(c Change) {
-	if c.Next > g.Next {
-		g.unfinished.Set(share.Range{First: g.Next, Next: c.Next}, Record{})
-		g.Next = c.Next
-	}
-
-	if c.Value.Status == Finished {
-		g.unfinished.Delete(c.Range)
-		return
-	}
-	for _, old := range slices.Collect(g.unfinished.In(c.Range)) {
-		g.unfinished.Set(old.Range, Record{
-			Status: max(old.Value.Status, c.Value.Status),
-			Count:  max(old.Value.Count, c.Value.Count),
-		})
-	}
-}
-
-// Uncount takes back the latest delivery of the records of r. No frame does that, so it is only for
-// a leader's copy of the state.
-func (g *Group) Uncount(r share.Range) {
-	for _, span := range slices.Collect(g.unfinished.In(r)) {
-		span.Value.Count--
-		g.unfinished.Set(span.Range, span.Value)
-	}
-}
-
-// Clone returns a copy that shares no memory with g.
-func (g *Group) Clone() *Group {
-	clone := *g
-	clone.unfinished = g.unfinished.clone()
-	return &clone
-}
 
 // State has all share groups of a partition. The zero value has none. A State is not safe for
 // concurrent use.
@@ -164,9 +54,7 @@ func (s *State) Apply(f Frame) {
 	}
 
 	if g := s.Find(f.ID); g != nil {
-		for _, c := range f.Changes {
-			g.Apply(c)
-		}
+		g.applyFrame(f)
 	}
 }
 
@@ -187,8 +75,7 @@ func (s *State) reset(name string, p share.Position) {
 // new records at these offsets would count as finished.
 func (s *State) Rewind(start batch.Offset) {
 	for _, g := range s.groups {
-		g.Next = min(g.Next, start)
-		g.unfinished.Delete(share.Range{First: start, Next: AllOffsets.Next})
+		g.rewind(start)
 	}
 }
 
