@@ -256,7 +256,7 @@ func BenchmarkOutageMemory(b *testing.B) {
 				}
 
 				both := heap() - before
-				f.leader, f.timers = nil, nil
+				f.leader, f.inFlight, f.tasks, f.timers = nil, nil, nil, nil
 				state := heap() - before
 				b.ReportMetric(state, "MiB/state")
 				b.ReportMetric(both-state, "MiB/queue")

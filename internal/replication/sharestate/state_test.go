@@ -181,6 +181,13 @@ func FuzzFrames(f *testing.F) {
 	first.Deliveries = "\x01\x09\x03\x01\x00\x02\x05\x03\x00"
 	f.Add(first.AppendTo(nil), second.AppendTo(nil))
 
+	// An import of an ordered group, and its next frame.
+	source := newHistory(1).leader
+	first.Start = source.Position().Start
+	first.Deliveries = source.Deliveries(first.Start)
+	second = NewGroup("g", first.Position).NumberedFrame(&Spans[struct{}]{})
+	f.Add(first.AppendTo(nil), second.AppendTo(nil))
+
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		var s State
 		for _, encoded := range [][]byte{a, b} {
