@@ -80,6 +80,10 @@ func (p Plan) TransactionState(partitions int, ceiling int64) int64 {
 	return p.allowance(8, n*ceiling) / n
 }
 
+// UnfinishedRecords sizes the state of the records that share groups have failed to process and will try
+// again. Only an outage fills it.
+func (p Plan) UnfinishedRecords() int64 { return p.allowance(4, 1024*mib) }
+
 // HugeBuffer returns the size above which one allocation on top of a full heap could exceed the
 // limit, or 0 without a limit.
 func (p Plan) HugeBuffer() int64 { return p.Limit / 15 }

@@ -64,8 +64,8 @@ func (h *host) Count(group string, outcome share.Outcome, records int64) {
 // Time implements sharequeue.Host.
 func (h *host) Time() time.Time { return h.parts.Node.ClusterTime() }
 
-// Hints implements sharequeue.Host.
-func (h *host) Hints() *sharequeue.HintBudget { return h.hints }
+// Budget implements sharequeue.Host.
+func (h *host) Budget() *sharequeue.Budget { return h.budget }
 
 // GroupsMax implements sharequeue.Host.
 func (h *host) GroupsMax() int { return share.GroupsPerPartition }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
@@ -60,6 +61,7 @@ type Coordinator interface {
 type Parts struct {
 	Node        Node
 	Coordinator Coordinator
+	Memory      memlimit.Plan
 	// Replica returns a local replica, if it is open.
 	Replica func(metadata.PartitionID) (Replica, bool)
 	// AuthorizeLetters is request.Env.AuthorizeDeadLetters.
@@ -110,7 +112,7 @@ type Service struct {
 
 	// reads is a semaphore for the stored batches in memory.
 	reads    chan struct{}
-	hints    *sharequeue.HintBudget
+	budget   *sharequeue.Budget
 	counters counters
 	listings listings
 	ages     ages
@@ -121,7 +123,7 @@ type Service struct {
 // New registers a Service with the Hub of a node that is not open yet. No partition may get a request
 // about share groups before Start.
 func New(hub *leadercall.Hub) *Service {
-	s := &Service{hub: hub, reads: make(chan struct{}, readsMax), hints: sharequeue.NewHintBudget(hintBytesMax)}
+	s := &Service{hub: hub, reads: make(chan struct{}, readsMax)}
 	s.ages.lookups = make(chan struct{}, lookupsMax)
 	s.calls = leadercall.NewEndpoint(hub, protocol, s.execute)
 	return s
@@ -130,6 +132,7 @@ func New(hub *leadercall.Hub) *Service {
 // Start connects the Service. It is called once, and Close must follow.
 func (s *Service) Start(parts Parts) {
 	s.parts = parts
+	s.budget = sharequeue.NewBudget(parts.Memory.Requests(hintBytesMax), parts.Memory.UnfinishedRecords())
 	s.calls.Start()
 	s.calls.Go(s.runMaintenance)
 }

@@ -24,12 +24,8 @@ import (
 const GroupsPerPartition = 100
 
 // UnfinishedMax limits the records that a group has started and not finished in a partition, such as
-// the delayed ones. In an ordered group it limits the keys. PartitionUnfinishedMax limits their sum over
-// all groups of the partition, except that each group may have Settings.MaxLocks.
-const (
-	UnfinishedMax          = 125_000
-	PartitionUnfinishedMax = 4 * UnfinishedMax
-)
+// the delayed ones. In an ordered group it limits the keys. A node's sharequeue.Budget limits their sum.
+const UnfinishedMax = 125_000
 
 // Errors of a partition's leader. They may be wrapped.
 var (
@@ -230,7 +226,7 @@ const (
 	Flowing Stop = iota
 	// Paused is share.paused. It also stops further attempts.
 	Paused
-	// UnfinishedLimit means that the group has reached UnfinishedMax or PartitionUnfinishedMax.
+	// UnfinishedLimit means that the group has reached UnfinishedMax, or the limit of its leader's node.
 	UnfinishedLimit
 	// DeadLetterLimit means that Settings.MaxLocks records await their dead letters.
 	DeadLetterLimit

@@ -41,7 +41,7 @@ func (*testShareHost) Park(_ string, p share.Position, done func(share.Position,
 
 func (*testShareHost) Time() time.Time { return time.Now() }
 
-func (*testShareHost) Hints() *sharequeue.HintBudget { return sharequeue.NewHintBudget(1 << 20) }
+func (*testShareHost) Budget() *sharequeue.Budget { return sharequeue.NewBudget(1<<20, 1<<30) }
 
 func (*testShareHost) GroupsMax() int { return share.GroupsPerPartition }
 

@@ -46,7 +46,7 @@ func (q *queue) loadCursors() {
 		return
 	}
 
-	c := &cursors{keys: map[share.KeyHash]*key{}, hints: hints{budget: q.leader.host.Hints()}}
+	c := &cursors{keys: map[share.KeyHash]*key{}, hints: hints{budget: q.leader.budget}}
 	for span := range q.group.Unfinished(sharestate.AllOffsets) {
 		if span.Value.Key == share.NoKey {
 			continue
@@ -63,7 +63,7 @@ func (q *queue) loadCursors() {
 
 func (q *queue) dropCursors() {
 	if q.cursors != nil {
-		q.cursors.hints.budget.release(q.cursors.hints.used)
+		q.cursors.hints.release(q.cursors.hints.used)
 		q.cursors = nil
 	}
 }

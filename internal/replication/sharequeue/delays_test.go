@@ -8,7 +8,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
-	"github.com/oncemq/oncemq/internal/replication/sharestate"
 )
 
 // newDelayFixture has one record, and delays of 5, 10, 20 and then 25 s.
@@ -212,20 +211,24 @@ func TestHealthyRecordsPassAnOutageUpToTheLimit(t *testing.T) {
 	}
 }
 
-func TestGroupsOfAPartitionShareALimitAndKeepTheirLocks(t *testing.T) {
-	f := newOutageFixture(t, false)
-	for i := range share.PartitionUnfinishedMax / share.UnfinishedMax {
-		id := share.StateID{2, byte(i)}
-		f.committed.Apply(sharestate.Frame{Group: fmt.Sprint("x", i), Position: share.Position{ID: id}})
-		all := sharestate.Change{Range: share.Range{Next: share.UnfinishedMax}, Value: sharestate.Record{Count: 1}}
-		f.committed.Apply(sharestate.Frame{Position: share.Position{ID: id}, Changes: []sharestate.Change{all}})
-	}
-	f.log.HighWatermark = share.UnfinishedMax
-	f.failOver()
+func TestPartitionsOfANodeShareALimitAndKeepTheirLocks(t *testing.T) {
+	budget := NewBudget(0, 3000*unfinishedBytes)
+	var partitions [3]*fixture
+	for i, want := range []int64{2000 + 3000, 2000, 2000 + 3000} {
+		if i == 2 {
+			partitions[0].leader.Close()
+		}
 
-	f.failAll(sessionID(1))
-	if p := f.leader.Progress()[0]; p.Delayed != f.settings.MaxLocks || p.Stop != share.UnfinishedLimit {
-		t.Errorf("progress = %+v, want a stop after %d delayed records", p, f.settings.MaxLocks)
+		f := newOutageFixture(t, false)
+		f.budget = budget
+		f.log.HighWatermark = 10_000
+		f.failOver()
+		partitions[i] = f
+
+		f.failAll(sessionID(1))
+		if p := f.progress(); p.Delayed != want || p.Stop != share.UnfinishedLimit {
+			t.Errorf("partition %d: progress = %+v, want a stop after %d delayed records", i, p, want)
+		}
 	}
 }
 

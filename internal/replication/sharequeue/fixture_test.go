@@ -30,7 +30,7 @@ type fixture struct {
 	settings    share.Settings
 	stale, full bool
 	skew        time.Duration // of the time of day
-	hints       *HintBudget
+	budget      *Budget
 
 	// keyAt gives the records their keys, and the offsets in removed then have no record.
 	keyAt   func(batch.Offset) share.KeyHash
@@ -107,7 +107,7 @@ func newFixture(t testing.TB) *fixture {
 		position: share.Position{ID: share.StateID{1}},
 		holders:  map[uint64]*testHolder{},
 		removed:  map[batch.Offset]bool{},
-		hints:    NewHintBudget(32 << 20),
+		budget:   NewBudget(32<<20, 1<<30),
 	}
 	f.failOver()
 	return f
@@ -128,7 +128,7 @@ func (f *fixture) Committed() *sharestate.State { return &f.committed }
 func (f *fixture) MetadataStale() bool          { return f.stale }
 func (f *fixture) ClaimSpace(int) bool          { return !f.full }
 func (f *fixture) Time() time.Time              { return f.now.Add(f.skew) }
-func (f *fixture) Hints() *HintBudget           { return f.hints }
+func (f *fixture) Budget() *Budget              { return f.budget }
 func (f *fixture) Post(task func(time.Time))    { f.tasks = append(f.tasks, task) }
 
 func (f *fixture) Settings(_ string, defaults settings.ShareDefaults) share.Settings {

@@ -2,7 +2,6 @@ package sharequeue
 
 import (
 	"slices"
-	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
@@ -12,43 +11,18 @@ import (
 // A hint is the offset of a record that waits behind its key's head. Hints only save rescans, so a leader
 // keeps no more than it has room for, and a new leader starts without any.
 
-const (
-	// hintsMax limits the hints of a group in a partition. Its keys get equal shares of them.
-	hintsMax = 1 << 16
-	// hintBytes is the memory of a hint, in a slice that may be half empty.
-	hintBytes = 16
-)
-
-// HintBudget limits the hints of several Leaders. It is safe for concurrent use.
-type HintBudget struct{ left atomic.Int64 }
-
-// NewHintBudget returns a budget for this many bytes.
-func NewHintBudget(bytes int64) *HintBudget {
-	b := &HintBudget{}
-	b.left.Store(bytes / hintBytes)
-	return b
-}
-
-// claim reports whether there was room for one more hint.
-func (b *HintBudget) claim() bool {
-	if b.left.Add(-1) < 0 {
-		b.left.Add(1)
-		return false
-	}
-	return true
-}
-
-func (b *HintBudget) release(hints int) { b.left.Add(int64(hints)) }
+// hintsMax limits the hints of a group in a partition. Its keys get equal shares of them.
+const hintsMax = 1 << 16
 
 // hints accounts for the hints of one queue.
 type hints struct {
-	budget *HintBudget
+	budget *Budget
 	used   int
 }
 
 func (h *hints) release(n int) {
 	h.used -= n
-	h.budget.release(n)
+	h.budget.hints.Add(int64(n))
 }
 
 // take removes and returns a key's first hint that is still in the log.
@@ -72,7 +46,7 @@ func (c *cursors) hintsPerKey() int { return min(max(hintsMax/len(c.keys), 1), s
 // remember notes that an offset has the first record of a key that was not known.
 func (c *cursors) remember(k *key, head sharestate.Record, offset batch.Offset) {
 	wanted := head.Status != sharestate.Held && len(k.hints) < c.hintsPerKey()
-	if !wanted || c.hints.used == hintsMax || !c.hints.budget.claim() {
+	if !wanted || c.hints.used == hintsMax || !c.hints.budget.claimHint() {
 		k.known = offset
 		k.fullIn = c.count
 		return

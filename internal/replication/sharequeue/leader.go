@@ -15,6 +15,7 @@ import (
 type Leader struct {
 	partition Partition
 	host      Host
+	budget    *Budget
 	logger    *slog.Logger
 	log       Log
 
@@ -26,7 +27,7 @@ type Leader struct {
 
 // NewLeader returns a Leader without sessions, so all unfinished records are available.
 func NewLeader(cfg Config) *Leader {
-	l := &Leader{partition: cfg.Partition, host: cfg.Host, logger: cfg.Logger, log: cfg.Log}
+	l := &Leader{partition: cfg.Partition, host: cfg.Host, budget: cfg.Host.Budget(), logger: cfg.Logger, log: cfg.Log}
 	for _, g := range cfg.State.Groups() {
 		l.queues = append(l.queues, newQueue(l, g.Name, g.Clone()))
 	}
@@ -96,6 +97,7 @@ func (l *Leader) Close() {
 		q.frames.abandon()
 		q.dropLocks()
 		q.dropCursors()
+		q.charge(0)
 	}
 }
 

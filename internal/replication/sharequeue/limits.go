@@ -4,7 +4,8 @@ import "github.com/oncemq/oncemq/internal/kafka/share"
 
 // Two limits stop a queue from starting new records. Settings.MaxLocks counts the records that are being
 // worked on: the locked ones, those about to be, and those that await a dead letter. Records that have
-// failed count only toward the much higher share.UnfinishedMax, so an outage does not stop the others.
+// failed count only toward the much higher share.UnfinishedMax and the node's Budget, so an outage does
+// not stop the others.
 
 // freeLocks returns how many more records may be locked, which can be negative.
 func (q *queue) freeLocks() int64 { return q.settings.MaxLocks - q.locks.Offsets() }
@@ -15,24 +16,29 @@ func (q *queue) room() int64 {
 		return 0
 	}
 
-	room := q.freeLocks() - q.pool.fresh.Offsets() - q.group.AwaitingDeadLetters()
-	if q.group.UnfinishedCount()+room <= q.settings.MaxLocks {
-		return room
-	}
-	return min(room, q.unfinishedRoom(q.settings))
+	return min(q.freeLocks()-q.pool.fresh.Offsets()-q.group.AwaitingDeadLetters(), q.unfinishedRoom(q.settings))
 }
 
 // unfinishedRoom returns what the limits on unfinished records leave to the group.
 func (q *queue) unfinishedRoom(s share.Settings) int64 {
-	inPartition := int64(share.PartitionUnfinishedMax)
-	for _, other := range q.leader.queues {
-		if other.group != nil {
-			inPartition -= other.group.UnfinishedCount()
-		}
-	}
+	onNode := max(q.leader.budget.unfinished.Load()+q.charged, 0)
+	return min(s.MaxLocks+onNode, share.UnfinishedMax) - q.group.UnfinishedCount()
+}
 
-	own := q.group.UnfinishedCount()
-	return max(s.MaxLocks-own, min(share.UnfinishedMax-own, inPartition))
+// beyondLocks returns how many of the group's unfinished records count toward the node's Budget.
+func (q *queue) beyondLocks(s share.Settings) int64 {
+	if q.group == nil {
+		return 0
+	}
+	return max(q.group.UnfinishedCount()-s.MaxLocks, 0)
+}
+
+// charge sets the number of records for which the queue takes room from the Budget.
+func (q *queue) charge(records int64) {
+	if records != q.charged {
+		q.leader.budget.unfinished.Add(q.charged - records)
+		q.charged = records
+	}
 }
 
 // stop returns why the queue starts no new records. Locks are no such reason, because they expire.

@@ -177,7 +177,7 @@ func TestBacklogBehindAHeldKeyTakesNoMemoryAndArrivesInOrder(t *testing.T) {
 
 func TestLateRescanDoesNotSkipARecord(t *testing.T) {
 	f := newOrderedFixture(t, "AAAA")
-	f.hints = NewHintBudget(0)
+	f.budget.hints.Store(0)
 	f.next("offset 0 (attempt 1)", share.Accept)
 
 	late := f.describe(newFetch(2, 1), Offer{Turn: share.Ranges{offsets(2, 3)}, Secret: f.committed.Groups()[0].Secret})
@@ -287,8 +287,8 @@ func TestRandomFailuresKeepTheOrderAndFinishEverything(t *testing.T) {
 		}
 
 		m := orderModel{fixture: newOrderedFixture(t, string(keys)), rng: rng, rest: map[share.KeyHash][]batch.Offset{}, held: map[sessionID]*fetch{}}
-		m.hints = NewHintBudget(hintBytes * rng.Int64N(20))
-		budget := m.hints.left.Load()
+		budget := rng.Int64N(20)
+		m.budget.hints.Store(budget)
 		m.settings.MaxLocks = 2 + rng.Int64N(10)
 		m.settings.Backoff = share.Backoff{First: time.Duration(rng.IntN(2)) * time.Second, Jitter: 0.2}
 		for at := range m.log.HighWatermark {
@@ -302,8 +302,8 @@ func TestRandomFailuresKeepTheOrderAndFinishEverything(t *testing.T) {
 		}
 
 		m.wantStart(m.log.HighWatermark)
-		if m.leader.Close(); m.counts[share.Deleted] > 0 || m.hints.left.Load() != budget {
-			t.Fatalf("seed %d: %d records count as deleted, and %d of %d hints are free", seed, m.counts[share.Deleted], m.hints.left.Load(), budget)
+		if m.leader.Close(); m.counts[share.Deleted] > 0 || m.budget.hints.Load() != budget {
+			t.Fatalf("seed %d: %d records count as deleted, and %d of %d hints are free", seed, m.counts[share.Deleted], m.budget.hints.Load(), budget)
 		}
 	}
 }

@@ -26,6 +26,8 @@ type queue struct {
 	firstExpiry time.Time
 
 	pool pool
+	// charged is the number of records for which the queue has taken room from the Budget.
+	charged int64
 	// cursors is nil unless group is ordered.
 	cursors *cursors
 
@@ -106,6 +108,7 @@ func (q *queue) endStep(now time.Time) {
 	if q.leader.closed {
 		return
 	}
+	q.charge(q.beyondLocks(q.settings))
 
 	// A request often acknowledges some records and fetches the next. If it has got a turn, its
 	// acknowledgments wait for that turn's end, and so share one frame with its deliveries.

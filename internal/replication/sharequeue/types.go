@@ -165,8 +165,8 @@ type Host interface {
 	Count(group string, outcome share.Outcome, records int64)
 	// Time returns the time of day, which the nodes roughly agree on.
 	Time() time.Time
-	// Hints returns the budget that all partitions of the node share.
-	Hints() *HintBudget
+	// Budget returns the one that all partitions of the node share.
+	Budget() *Budget
 }
 
 // Partition is the replica that runs a Leader. Only Post and After are called on other goroutines.

@@ -208,7 +208,7 @@ func (q *queue) Park(_ string, p share.Position, done func(share.Position, bool,
 
 func (q *queue) Time() time.Time { return time.Now() }
 
-func (q *queue) Hints() *sharequeue.HintBudget { return sharequeue.NewHintBudget(1 << 20) }
+func (q *queue) Budget() *sharequeue.Budget { return sharequeue.NewBudget(1<<20, 1<<30) }
 
 func (q *queue) GroupsMax() int { return share.GroupsPerPartition }
 

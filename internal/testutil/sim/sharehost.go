@@ -47,8 +47,8 @@ func (h *shareHost) Count(_ string, outcome share.Outcome, records int64) {
 // Time implements sharequeue.Host.
 func (h *shareHost) Time() time.Time { return time.Unix(1_700_000_000, 0).Add(h.world.now) }
 
-// Hints implements sharequeue.Host.
-func (*shareHost) Hints() *sharequeue.HintBudget { return sharequeue.NewHintBudget(1 << 10) }
+// Budget implements sharequeue.Host.
+func (*shareHost) Budget() *sharequeue.Budget { return sharequeue.NewBudget(1<<10, 1<<30) }
 
 // Join implements sharequeue.Host.
 func (h *shareHost) Join(group string, done func(share.Reported, error)) {
