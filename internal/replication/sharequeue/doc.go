@@ -17,10 +17,14 @@
 // Turns only save work: without them, all waiting fetches would read the same batch. Acquire is
 // correct at any time, so a fetch that is slow to read loses its turn and delays no other.
 //
-// turns.go and acquire.go deliver records, and lastattempts.go finds members for their last attempts.
-// locks.go takes records back, and delays.go holds them until their next attempt. coordinator.go keeps
-// the state ID in step with the group coordinator, places.go limits the number of groups, and
-// deadletters.go finishes the records that have failed.
+// pool.go has the available records, and limits.go says how many more may be started. turns.go, plan.go
+// and acquire.go deliver them, and lastattempts.go finds members for their last attempts. locks.go takes
+// records back, and delays.go keeps them until their next attempt. deadletters.go handles the records that
+// have failed, and deleted.go those that are gone. coordinator.go keeps the state ID in step with the group
+// coordinator, and places.go limits the number of groups.
+//
+// For an ordered group, scans.go learns the keys, cursors.go and hints.go find the successor of a key's
+// head, and holds.go serves the operator. docs/design/ordered-queues.md has their invariants.
 //
 // # Invariants
 //
@@ -33,5 +37,6 @@
 //  5. A session gets records only after a call to the coordinator that began after it arrived.
 //  6. A dead letter is written only after its record's failure is committed, and the record is
 //     finished only after its dead letter is.
-//  7. Nothing is written while the node's metadata, and so the group's settings, may be stale.
+//  7. An open record that the state lists is either locked or in one part of the pool.
+//  8. Nothing is written while the node's metadata, and so the group's settings, may be stale.
 package sharequeue

@@ -14,7 +14,7 @@ import (
 )
 
 // newOrderedFixture has a record for each letter, which is its key. A hyphen is a null key.
-func newOrderedFixture(t *testing.T, keys string) *fixture {
+func newOrderedFixture(t testing.TB, keys string) *fixture {
 	f := newFixture(t)
 	f.settings.Ordered = true
 	f.keyAt = func(at batch.Offset) share.KeyHash { return share.KeyHash(keys[at] - '-') }
@@ -142,9 +142,18 @@ func TestResolutionThatAFailoverLosesIsNotConfirmed(t *testing.T) {
 }
 
 func TestBacklogBehindAHeldKeyTakesNoMemoryAndArrivesInOrder(t *testing.T) {
-	backlog := batch.Offset(testsize.Pick(50_000, 10_000_000))
-	const arrivals = 20_000 // a round trip for each
+	holdBacklog(t, batch.Offset(testsize.Pick(50_000, 1_000_000)), 20_000)
+}
 
+// BenchmarkTenMillionRecordsBehindAHeldKey takes minutes, because each record needs a round trip.
+func BenchmarkTenMillionRecordsBehindAHeldKey(b *testing.B) {
+	for b.Loop() {
+		holdBacklog(b, 10_000_000, 10_000_001)
+	}
+}
+
+// holdBacklog has records wait behind a held key through a failover, and then awaits the first arrivals.
+func holdBacklog(t testing.TB, backlog, arrivals batch.Offset) {
 	f := newOrderedFixture(t, "A")
 	f.keyAt = func(at batch.Offset) share.KeyHash { return share.KeyHash(1 + at/(backlog+1)) }
 	f.next("offset 0 (attempt 1)", share.Reject)
@@ -163,14 +172,14 @@ func TestBacklogBehindAHeldKeyTakesNoMemoryAndArrivesInOrder(t *testing.T) {
 	f.wantHolds(share.Hold{Attempts: 1, Waiting: int64(backlog)})
 	f.wantResolved(share.Applied, false, share.Head{})
 	f.scanned = 0
-	for at := range batch.Offset(arrivals) {
+	for at := range arrivals {
 		r := f.fetchUntilDelivery(sessionID(1), upTo(10))
 		if len(r.acquired) != 1 || r.acquired[0].Range != offset(at) {
 			t.Fatalf("got %q, want offset %d", r, at)
 		}
 		f.ackAll(share.Accept, r)
 	}
-	if lag := f.progress().Lag; f.scanned > arrivals+scanMax || lag != int64(backlog+1-arrivals) {
+	if lag := f.progress().Lag; f.scanned > int(arrivals)+scanMax || lag != int64(backlog+1-arrivals) {
 		t.Errorf("%d records were scanned again, and the lag is %d", f.scanned, lag)
 	}
 }
