@@ -215,11 +215,10 @@ func (g *Group) SetLag(starts Results[TopicPartition, Start], ends Results[Topic
 	g.Locked = g.total(func(p GroupPartition) *int64 { return p.Locked })
 	g.DeadLetters = g.total(func(p GroupPartition) *int64 { return p.DeadLetters })
 
-	g.Delayed, g.Held, g.Blocked = 0, 0, 0
+	g.Delayed, g.Held, g.Blocked, g.Stops = 0, 0, 0, nil
 	for _, p := range g.Partitions {
 		g.Delayed += p.Delayed
-		g.Held += p.Held
-		g.Blocked += p.Blocked
+		g.addFlow(p)
 	}
 }
 

@@ -55,6 +55,10 @@ type Group struct {
 	// is 0.
 	Held    int64 `json:"held_keys,omitempty"`
 	Blocked int64 `json:"blocked,omitempty"`
+	// Stops has the number of partitions for each value of their "stopped". It is absent if none has one.
+	Stops map[string]int `json:"stopped_partitions,omitempty"`
+	// Holds has the first of the held keys. It is absent if there are none.
+	Holds []HeldKey `json:"holds,omitempty"`
 	// Idle is how long a consumer group has had no member and no commit, in milliseconds. It is null
 	// for a share group. Only OnceMQ reports it, from cluster version 6.
 	Idle *int64 `json:"idle_ms"`

@@ -247,8 +247,6 @@ func (g *Group) setSharePartitions(withState []GroupPartition) {
 	for _, p := range withState {
 		set.Add(p.Topic, p.Partition)
 		states[TopicPartition{p.Topic, p.Partition}] = p
-		g.Ordered = g.Ordered || p.Ordered
-		g.Paused = g.Paused || p.Stopped == share.Paused.String()
 	}
 
 	g.Partitions = []GroupPartition{}
@@ -258,6 +256,21 @@ func (g *Group) setSharePartitions(withState []GroupPartition) {
 		p.Partition = partition
 		g.Partitions = append(g.Partitions, p)
 	})
+}
+
+// addFlow adds what keeps the records of one partition waiting.
+func (g *Group) addFlow(p GroupPartition) {
+	g.Held += p.Held
+	g.Blocked += p.Blocked
+	g.Ordered = g.Ordered || p.Ordered
+	g.Paused = g.Paused || p.Stopped == share.Paused.String()
+
+	if p.Stopped != "" {
+		if g.Stops == nil {
+			g.Stops = map[string]int{}
+		}
+		g.Stops[p.Stopped]++
+	}
 }
 
 // AlterStartOffsets gives a share group new start offsets, and discards its delivery state in those

@@ -40,7 +40,7 @@ var unprintedFields = map[string]string{
 	"cluster recover --data": "*",
 	"cluster status":         "partitions[]",
 	"consume":                "decoded_",
-	"group describe":         "members[] hidden_topics",
+	"group describe":         "members[] hidden_topics holds[].key_truncated",
 	"group retry":            "key idempotency_key",
 	"group reset":            "error",
 	"mirror check":           "subject",
@@ -107,6 +107,26 @@ func describeDelayedRecord(t *testing.T, b *brokerproc.Broker) string {
 	return mustRun(t, b, "", "group", "describe", "d", "--json")
 }
 
+// describeHeldKey returns the description of a paused, ordered queue whose worker has rejected a record.
+func describeHeldKey(t *testing.T, b *brokerproc.Broker) (description string) {
+	mustRun(t, b, "", "topic", "create", "holds")
+	mustRun(t, b, "ann:1\nann:2\n", "produce", "holds", "-K", ":")
+	mustRun(t, b, "", "group", "create", "o", "--share", "--ordered", "--topic", "holds")
+
+	member := newFranz(t, b, kgo.ShareGroup("o"), kgo.ConsumeTopics("holds"))
+	fetches := member.PollFetches(t.Context())
+	noError(t, fetches.Err())
+	member.MarkAcks(kgo.AckReject, fetches.Records()...)
+	eventually(t, func() (bool, string) {
+		description = mustRun(t, b, "", "group", "describe", "o", "--json")
+		return strings.Contains(description, `"waiting":1`), description
+	})
+	member.Close()
+
+	mustRun(t, b, "", "group", "pause", "o")
+	return mustRun(t, b, "", "group", "describe", "o", "--json")
+}
+
 // The commands print exactly the fields and types that docs/reference/json.md is generated from.
 func TestJSONOutputMatchesReference(t *testing.T) {
 	t.Parallel()
@@ -125,7 +145,7 @@ func TestJSONOutputMatchesReference(t *testing.T) {
 	}
 	printMirrorCommands(t, b, printed)
 	printed["outbox status"] = outboxStatusWithAllFields(t)
-	printed["group describe"] = describeDelayedRecord(t, b)
+	printed["group describe"] = describeDelayedRecord(t, b) + describeHeldKey(t, b)
 	for _, args := range []string{
 		"group reset h --topic c --to beginning --execute", "group describe h", "topic describe c", "producers c",
 		"transaction list", "transaction describe open", "transaction abort open --yes",
@@ -133,7 +153,7 @@ func TestJSONOutputMatchesReference(t *testing.T) {
 		"topic create a", "topic list", "produce -v a", "consume a -e", "producers a", "topic describe a",
 		"consume a -e --group g", "group list", "group describe g", "group reset g --topic a --to beginning", "group delete g --topic a", "group delete g missing",
 		"group alter s --config share.auto.offset.reset=earliest --delete-config share.isolation.level", "group config s",
-		"consume a -c 1 --share-group s", "group describe s", "group create q --share --topic a", "group retry q 0:0",
+		"consume a -c 1 --share-group s", "group describe s", "group create q --share --topic a", "group pause q", "group resume q", "group retry q 0:0",
 		"topic trim a --before end", "topic trim a --before 9",
 		"topic alter a -p 2 --config retention.ms=3600000 --delete-config min.insync.replicas", "topic delete a missing", "topic create b", "produce -v b",
 		"quota set --user a --default-client-id producer_byte_rate=1", "quota list", "quota delete --user a --default-client-id",

@@ -58,6 +58,8 @@ func rightsOf(path string) rights {
 		return rights{topic: "--operation read", group: "--operation delete"}
 	case "group config":
 		return rights{group: "--operation describe_configs"}
+	case "group pause", "group resume":
+		return rights{group: "--operation describe,alter_configs"}
 	case "group alter":
 		return rights{topic: "--operation write", group: "--operation alter_configs"}
 	case "group create", "group retry":

@@ -23,8 +23,9 @@ const shareHelp = `Share groups
   "oncemq group alter" changes that, and "oncemq group reset" moves the group, so -o, -p and
   --isolation-level do not apply. Nor do filters, since no other member would get the records that they
   leave out. -e exits once all records are finished or locked by other members. It waits for delayed
-  ones, and without a dead-letter topic their attempts never end by default. A record that cannot be
-  decoded is neither printed nor accepted, and ends the command with exit code 1.
+  ones, and without a dead-letter topic their attempts never end by default. If the group is paused,
+  or only the records of held keys are left, -e exits with code 1. A record that cannot be decoded is
+  neither printed nor accepted, and ends the command with exit code 1.
 
 `
 

@@ -11,16 +11,28 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/textfile"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
 // quietMin is how long fetches must have found nothing before a partition without a known lag counts
 // as empty. Kafka reports no lag until a group's first acknowledgment.
 const quietMin = 3 * time.Second
 
-// errOnlyDelayed means that the group's records wait for their next attempt, which can take any time.
-var errOnlyDelayed = errors.New("waiting for records that share.retry.backoff.ms delays")
+// pendingError means that the group's records will come without an operator, which can take any time.
+type pendingError string
+
+func (e pendingError) Error() string { return string(e) }
+
+const (
+	errDelayed     pendingError = "waiting for records that share.retry.backoff.ms delays"
+	errBehindLocks pendingError = "waiting for records whose keys other members are working on"
+)
+
+// stuckError means that the group has records which only an operator can release.
+type stuckError struct{ error }
 
 // shareProgress tells why a member of a share group gets no records, and whether any are left.
 type shareProgress struct {
@@ -35,8 +47,8 @@ type shareProgress struct {
 	troubled bool
 	since    time.Time
 	warned   bool // about the present trouble
-	// delayNoted means that the user knows about errOnlyDelayed.
-	delayNoted bool
+	// noted has the reasons for waiting that the user knows about.
+	noted []pendingError
 }
 
 // explainStart says which existing records the group will skip, because it is new to their topic
@@ -91,7 +103,7 @@ func (p *shareProgress) advance() {
 }
 
 // idle is called after each round without a record, with its retriable error. If the run ends with
-// the queue, it reports whether that is empty, and fails if it has stalled.
+// the queue, it reports whether that is empty, and fails if it has stalled or waits for an operator.
 func (p *shareProgress) idle(ctx context.Context, trouble error, toEnd bool) (done bool, err error) {
 	if troubled := trouble != nil; troubled != p.troubled {
 		p.troubled = troubled
@@ -109,8 +121,11 @@ func (p *shareProgress) idle(ctx context.Context, trouble error, toEnd bool) (do
 	if trouble == nil {
 		trouble = p.remaining(ctx)
 	}
-	if errors.Is(trouble, errOnlyDelayed) {
-		p.noteDelay()
+	if _, stuck := errors.AsType[stuckError](trouble); stuck {
+		return false, trouble
+	}
+	if pending, waits := errors.AsType[pendingError](trouble); waits {
+		p.noteWait(pending)
 	}
 	if trouble != nil && p.now().Sub(p.delivered) >= fetchStallTimeout {
 		return false, fmt.Errorf("no records received for %v: %w", fetchStallTimeout, trouble)
@@ -118,12 +133,12 @@ func (p *shareProgress) idle(ctx context.Context, trouble error, toEnd bool) (do
 	return trouble == nil, nil
 }
 
-// noteDelay keeps a delay from counting as a stall, and explains it once.
-func (p *shareProgress) noteDelay() {
+// noteWait keeps a wait from counting as a stall, and explains it once.
+func (p *shareProgress) noteWait(reason pendingError) {
 	p.delivered = p.now()
-	if !p.delayNoted {
-		p.delayNoted = true
-		p.reporter.Printf("%v", errOnlyDelayed)
+	if !slices.Contains(p.noted, reason) {
+		p.noted = append(p.noted, reason)
+		p.reporter.Printf("%v", reason)
 	}
 }
 
@@ -140,22 +155,59 @@ func (p *shareProgress) remaining(ctx context.Context) error {
 		states[topicPartition{Topic: state.Topic, Partition: state.Partition}] = state
 	}
 
-	var delayed error
+	var pending error
+	var held, blocked int64
 	partitions, _ := chosenPartitions(p.topics, nil)
 	for _, at := range partitions {
-		switch state, listed := states[at]; {
-		case !listed:
+		state, listed := states[at]
+		if !listed {
 			return fmt.Errorf("share group %s has not started in %v", p.group, at)
-		case state.Err != nil:
-			return fmt.Errorf("get the lag in %v: %w", at, adminclient.Simplify(state.Err))
-		case state.Lag == nil && p.now().Sub(p.since) < quietMin:
-			return fmt.Errorf("the lag in %v is unknown", at)
-		case state.Delayed > 0: // at the limit on unfinished records, they also hold back the others
-			delayed = errOnlyDelayed
-		case state.Lag != nil && state.Available() > 0:
-			return fmt.Errorf("%v has %s to deliver, perhaps behind an open transaction; see `oncemq group describe %s`",
-				at, cmdutil.FormatRecords(state.Available()), textfile.ShellWord(p.group))
 		}
+
+		err := p.remainingIn(at, state)
+		if _, waits := errors.AsType[pendingError](err); waits {
+			pending = err
+		} else if err != nil {
+			return err
+		}
+		held += state.Held
+		blocked += state.Blocked
 	}
-	return delayed
+
+	if pending != nil || held == 0 {
+		return pending
+	}
+	return stuckError{fmt.Errorf("share group %s has %s with %s unfinished; see `oncemq group describe %s`",
+		p.group, humanize.Count(held, "held key"), cmdutil.FormatRecords(held+blocked), textfile.ShellWord(p.group))}
+}
+
+// remainingIn is remaining for one partition, without the records of held keys.
+func (p *shareProgress) remainingIn(at topicPartition, state adminclient.GroupPartition) error {
+	switch {
+	case state.Err != nil:
+		return fmt.Errorf("get the lag in %v: %w", at, adminclient.Simplify(state.Err))
+	case state.Lag == nil && p.now().Sub(p.since) < quietMin:
+		return fmt.Errorf("the lag in %v is unknown", at)
+	case state.Lag == nil:
+		return nil
+	}
+
+	free := state.Available() - state.Held - state.Blocked
+	ordered := state.Ordered && state.Locked != nil
+	switch {
+	case state.Stopped == share.Paused.String() && free > 0:
+		return stuckError{fmt.Errorf("share group %s has unfinished records: %s", p.group, adminclient.ExplainStop(state.Stopped, p.group))}
+	case state.Delayed > 0: // at the limit on unfinished records, they also hold back the others
+		return errDelayed
+	case ordered && *state.DeadLetters > 0: // their keys are about to be held
+		return fmt.Errorf("%v has failed records that await their dead letters", at)
+	case free <= 0:
+		return nil
+	case ordered && *state.Locked > 0:
+		return errBehindLocks
+	case state.Stopped != "":
+		return fmt.Errorf("delivery has stopped in %v: %s", at, adminclient.ExplainStop(state.Stopped, p.group))
+	}
+	return fmt.Errorf("%v has %s to deliver, perhaps behind an open transaction; see `oncemq group describe %s`",
+		at, cmdutil.FormatRecords(free), textfile.ShellWord(p.group))
 }

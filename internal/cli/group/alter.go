@@ -45,6 +45,8 @@ members. If one change is invalid, nothing is changed. "oncemq group config" sho
   share.retry.backoff.ms              The delay before the second attempt. It doubles for each later
                                       one, up to share.retry.backoff.max.ms.
   share.fetch.max.records             How many records a member gets in one response.
+  share.order                         With key, the records of each key are delivered in order. A
+                                      change takes effect once the started records are finished.
   errors.deadletterqueue.topic.name   The topic for the dead letters of rejected and failed records,
                                       which are otherwise dropped. By default its name must begin
                                       with "dlq.". "oncemq group create" sets one up.

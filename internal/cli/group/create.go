@@ -33,7 +33,12 @@ with delays from 5 s to 5 minutes, about 20 minutes in all. --config changes the
                 have another errors.deadletterqueue.topic.name.prefix, that replaces "dlq.".
   retry.GROUP   Gets the records of "oncemq group retry". The workers must subscribe to it too.
 
-Both have one partition, and the highest replication factor and min.insync.replicas of the topics.
+With --ordered, the group gets the records of each record key one at a time and in order, and different
+keys in parallel. A record that is rejected or fails its last attempt then holds its key: the key's later
+records wait for "oncemq group retry" or "oncemq group skip". So workers must accept a payment that is
+declined. It sets share.order=key, and needs cluster version 6.
+
+Both topics have one partition, and the highest replication factor and min.insync.replicas of the topics.
 
 The command can be repeated, also while workers run, for example to add a topic or to finish an
 interrupted run. It never moves a position, and changes neither an existing topic nor a setting that
@@ -58,6 +63,8 @@ func createCommand() *cobra.Command {
 		Short: "Create a share group as a queue with delays and dead letters",
 		Long:  createHelp,
 		Example: `  oncemq group create workers --share --topic payments
+  # each customer's payments in order
+  oncemq group create chargers --share --ordered --topic payments
   # slow work from two topics, with a minute before the second attempt
   oncemq group create mailers --share --topic invoices --topic reminders \
     --config share.fetch.max.records=1 --config share.retry.backoff.ms=60000`,
@@ -67,6 +74,7 @@ func createCommand() *cobra.Command {
 	flags := cmd.Flags()
 	client := cmdutil.ClientFlags(cmd)
 	flags.BoolVar(&share, "share", false, "create a share group; required")
+	flags.BoolVar(&o.spec.Ordered, "ordered", false, "deliver the records of each key in order")
 	topicFlag(cmd, &o.spec.Topics, "the group reads `TOPIC`; may be repeated")
 	flags.StringArrayVar(&configs, "config", nil, "group setting, `NAME=VALUE`; may be repeated")
 	cmdutil.CompleteSetting(cmd, "config", settings.Groups(), "=")
@@ -130,7 +138,11 @@ func printCreated(w io.Writer, done queue.Created, complete bool) error {
 		if !done.Changed() {
 			state = "exists already, and nothing was changed"
 		}
-		lines = append(lines, fmt.Sprintf("share group %s %s; its workers must subscribe to %s", done.Group, state, strings.Join(done.Subscribe, ", ")))
+		kind := "share group"
+		if done.Ordered {
+			kind = "ordered " + kind
+		}
+		lines = append(lines, fmt.Sprintf("%s %s %s; its workers must subscribe to %s", kind, done.Group, state, strings.Join(done.Subscribe, ", ")))
 	}
 
 	for _, line := range lines {

@@ -22,6 +22,7 @@ import (
 // describeOptions is the command line of `group describe`.
 type describeOptions struct {
 	names []string // empty: all groups
+	held  int      // the most held keys to list for each group
 	json  bool
 }
 
@@ -57,8 +58,19 @@ A share group has these columns instead, and a table of its members:
   WAITING DEAD LETTERS   Failed records whose dead letters are not written yet. "oncemq group retry
                          GROUP --all --dry-run" lists those that are written.
   DELAYED                Records that wait for their next attempt; shown only if there are any.
+  HELD                   Keys of an ordered queue whose oldest record has failed, and which wait for
+                         "oncemq group retry" or "oncemq group skip"; shown only if there are any.
+  BLOCKED                Records that wait behind those failed ones.
 
-Only OnceMQ reports the last three; they are "-" otherwise. In JSON, START is committed_offset.
+Only OnceMQ reports the columns after LAG. In JSON, START is committed_offset. A line that begins with
+"delivery has stopped" says why the group, or some partitions, get no new records.
+
+A further table lists the first held keys:
+
+  HELD KEY   The record key; "?" if you may not read the topic, or the record is deleted or unreadable.
+  RECORD     The failed record, as TOPIC:PARTITION:OFFSET.
+  ATTEMPTS   Its deliveries since an operator last retried it.
+  WAITING    The key's later records, as far as the workers' fetches have read the partition.
 
 A share group has no "missed" line, because the partition's leader finishes deleted records. The
 leader logs "records were deleted before a share group finished them", and counts them in
@@ -76,9 +88,13 @@ exist.
 		ValidArgsFunction: cmdutil.CompleteGroups,
 	}
 	client := cmdutil.ClientFlags(cmd)
+	cmd.Flags().IntVar(&o.held, "held", heldDefault, "list up to `N` held keys of each ordered queue")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		o.names = args
+		if o.held < 0 || o.held > heldMax {
+			return fmt.Errorf("--held must be from 0 to %d", heldMax)
+		}
 		return client.Run(o.run)
 	}
 	return cmd
@@ -110,6 +126,7 @@ func (o describeOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Co
 	}
 	c.Leaders(env.Now).AddLag(ctx, list, metadata.CheckTopicName, &missing)
 	c.AddIdle(ctx, list, &missing)
+	addHeldKeys(ctx, c, list, o.held, &missing)
 	if ctx.Err() != nil {
 		return cmdutil.ErrInterrupted
 	}
@@ -198,7 +215,9 @@ func printShareGroup(out *bufio.Writer, g *adminclient.Group) {
 		lagText = "lag " + cmdutil.NumberOr(g.Lag, "?")
 	}
 	members := humanize.Count(int64(len(g.Members)), "member")
-	_ = escape.Linef(out, "%s: share group, %s, %s, coordinator %d, %s", escape.Name(g.Group), g.State, members, g.Coordinator, lagText+hiddenNote(g))
+	_ = escape.Linef(out, "%s: %s, %s, %s, coordinator %d, %s",
+		escape.Name(g.Group), shareKind(g), g.State, members, g.Coordinator, lagText+heldNote(g)+hiddenNote(g))
+	printStops(out, g)
 
 	if len(g.Partitions) > 0 {
 		_ = shareTable(g).Print(out)
@@ -212,6 +231,7 @@ func printShareGroup(out *bufio.Writer, g *adminclient.Group) {
 		_ = escape.Linef(out, "if dead letters keep waiting, the log of the partition's leader says why: search it for %q",
 			"failed to write a share group's dead letters")
 	}
+	printHeldKeys(out, g)
 
 	if len(g.Members) > 0 {
 		t := cmdutil.NewTable("CLIENT", "HOST", "MEMBER", "TOPICS")
@@ -228,6 +248,9 @@ func shareTable(g *adminclient.Group) *cmdutil.Table {
 	if g.Delayed > 0 {
 		columns = append(columns, "DELAYED")
 	}
+	if g.Held > 0 {
+		columns = append(columns, "HELD", "BLOCKED")
+	}
 
 	t := cmdutil.NewTable(columns...)
 	for _, p := range g.Partitions {
@@ -239,16 +262,24 @@ func shareTable(g *adminclient.Group) *cmdutil.Table {
 			absentLag = "?"
 		}
 
-		var delayed any = p.Delayed
-		if p.Locked == nil {
-			delayed = absent
+		reported := func(n int64) any {
+			if p.Locked == nil {
+				return absent
+			}
+			return n
 		}
 
 		cells := []any{
 			p.Topic, p.Partition, cmdutil.NumberOr(p.Committed, absent), cmdutil.NumberOr(p.End, "?"), cmdutil.NumberOr(p.Lag, absentLag),
-			cmdutil.NumberOr(p.Locked, absent), cmdutil.NumberOr(p.DeadLetters, absent), delayed,
+			cmdutil.NumberOr(p.Locked, absent), cmdutil.NumberOr(p.DeadLetters, absent),
 		}
-		t.Add(cells[:len(columns)]...)
+		if g.Delayed > 0 {
+			cells = append(cells, reported(p.Delayed))
+		}
+		if g.Held > 0 {
+			cells = append(cells, reported(p.Held), reported(p.Blocked))
+		}
+		t.Add(cells...)
 	}
 	return t
 }

@@ -41,7 +41,9 @@ all changes first; if one is invalid, nothing is changed.
 
 Partitions can be added but not removed. Existing records stay in place, and a key may map to another
 partition afterward, so its records are not ordered across the change. A group that already reads
-the topic starts at the beginning of an added partition.
+the topic starts at the beginning of an added partition. If an ordered queue reads the topic, stop the
+producers and let the queue drain first. The command names such queues and asks; without a terminal,
+--yes is then required.
 
 With idempotency keys and dedup.scope=partition, a resend that goes to another partition is stored
 again. The command warns before it adds partitions to such a topic, and on a terminal waits 10 s for
@@ -232,6 +234,11 @@ func (o alterOptions) apply(
 	}
 	if keys.before.By == settings.KeyByNone && settings.TopicKeys(o.set).By != settings.KeyByNone {
 		if err = o.confirmStoppingWriters(ctx, env, c, detail); err != nil {
+			return plan, err
+		}
+	}
+	if o.partitions != brokerDefault {
+		if err = o.confirmMovingKeys(ctx, env, c); err != nil {
 			return plan, err
 		}
 	}

@@ -46,6 +46,8 @@ type Spec struct {
 	Topics []string
 	// Configs replace or add to the default settings.
 	Configs map[string]string
+	// Ordered gives the group share.order=key. Unlike with Configs, a group that keeps another value fails.
+	Ordered bool
 	// Force creates the retry topic although the dead-letter topic has records.
 	Force bool
 }
@@ -58,6 +60,7 @@ type Created struct {
 	// DeadLetterTopic is empty if the group has been set to have none.
 	DeadLetterTopic string   `json:"dead_letter_topic"`
 	Created         bool     `json:"created"`        // false if the group existed already
+	Ordered         bool     `json:"ordered"`        // true if the group has share.order=key
 	CreatedTopics   []string `json:"created_topics"` // the topics that did not exist
 	// Set has the settings that the group has been given, by name.
 	Set map[string]string `json:"set"`
@@ -107,6 +110,7 @@ func (q *Queue) Create(ctx context.Context, spec Spec) (Created, error) {
 	}
 	done.DeadLetterTopic = p.deadLetters
 	done.Kept = p.kept
+	done.Ordered = p.ordered()
 
 	// A running group fails records as soon as it has the settings, so the topics come first.
 	if p.deadLetters != "" && !p.hasDeadLetters {
@@ -186,7 +190,10 @@ func (q *Queue) plan(ctx context.Context, spec Spec) (p *plan, err error) {
 	}
 
 	prefix, prefixKnown := DeadLetterPrefix(ctx, q.Client)
-	p.planSettings(deadLetterName(prefix, q.Group), spec.Configs)
+	p.planSettings(deadLetterName(prefix, q.Group), spec.requestedConfigs())
+	if err := q.checkOrder(p, spec); err != nil {
+		return nil, err
+	}
 	if err := q.planDeadLetters(ctx, p, topics, prefix, prefixKnown); err != nil {
 		return nil, err
 	}
@@ -297,6 +304,9 @@ func (p *plan) planSettings(deadLetters string, requested map[string]string) {
 func (q *Queue) planDeadLetters(ctx context.Context, p *plan, sources []string, prefix string, prefixKnown bool) error {
 	name := p.deadLetters
 	switch {
+	case name == "" && p.ordered():
+		q.warnf("the group has no dead-letter topic, so it keeps no copy of a failed record, and drops those without a key")
+		return nil
 	case name == "":
 		q.warnf("the group has no dead-letter topic, so it drops the records that are rejected or exceed %s", settings.ShareDeliveriesSetting)
 		return nil
