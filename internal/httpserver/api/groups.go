@@ -22,6 +22,9 @@ func groupRoutes() []route {
 		{http.MethodGet, "/v1/groups/{group}", []string{"group", "offset", "limit", "member_offset"}, withOwnClient(getGroup)},
 		{http.MethodDelete, "/v1/groups/{group}", []string{"group"}, withOwnClient(deleteGroup)},
 		{http.MethodPost, "/v1/groups/{group}/reset", []string{"group"}, withOwnClient(resetGroup)},
+		{http.MethodPost, "/v1/groups/{group}/pause", []string{"group"}, withOwnClient(pauseGroup)},
+		{http.MethodPost, "/v1/groups/{group}/resume", []string{"group"}, withOwnClient(resumeGroup)},
+		{http.MethodGet, "/v1/groups/{group}/holds", []string{"group", "from", "limit"}, withOwnClient(listHeldKeys)},
 		{http.MethodGet, "/v1/groups/{group}/dead-letters", []string{"group", "before", "limit"}, withOwnClient(listDeadLetters)},
 		{http.MethodPost, "/v1/groups/{group}/retry", []string{"group"}, withOwnClient(retryDeadLetters)},
 	}
@@ -58,16 +61,13 @@ func getGroup(c *call) (any, error) {
 	if err := errors.Join(nameErr, pageErr, memberErr); err != nil {
 		return nil, err
 	}
+	described, err := c.describeGroup(name)
+	if err != nil {
+		return nil, err
+	}
 	admin := c.admin()
-	described := admin.DescribeGroups(c.ctx, adminclient.GroupSet{adminclient.AnyCoordinator: {name}})[name]
-	if errors.Is(described.Err, adminclient.ErrNoGroup) {
-		return nil, noSuchGroup(name)
-	}
-	if described.Err != nil {
-		return nil, fmt.Errorf("describe group %.200q: %w", name, adminclient.Simplify(described.Err))
-	}
 	var missing adminclient.Failures
-	groups, leaders := []adminclient.Group{described.Value}, admin.Leaders(c.api.cfg.Now)
+	groups, leaders := []adminclient.Group{described}, admin.Leaders(c.api.cfg.Now)
 	leaders.SkipLeaderless = true
 	leaders.AddLag(c.ctx, groups, metadata.CheckTopicName, &missing)
 	admin.AddIdle(c.ctx, groups, &missing)
@@ -79,6 +79,18 @@ func getGroup(c *call) (any, error) {
 		Total       int      `json:"total"`
 		Warnings    []string `json:"warnings,omitempty"`
 	}{g, len(groups[0].Members), len(groups[0].Partitions), warnings(missing.Summary())}, nil
+}
+
+// describeGroup returns a group with its members and partitions, but without its totals.
+func (c *call) describeGroup(name string) (adminclient.Group, error) {
+	described := c.admin().DescribeGroups(c.ctx, adminclient.OneGroup(name))[name]
+	if errors.Is(described.Err, adminclient.ErrNoGroup) {
+		return described.Value, noSuchGroup(name)
+	}
+	if described.Err != nil {
+		return described.Value, fmt.Errorf("describe group %.200q: %w", name, adminclient.Simplify(described.Err))
+	}
+	return described.Value, nil
 }
 
 func noSuchGroup(name string) error {

@@ -17,9 +17,11 @@ type listedGroup struct {
 	Committed    *offsetSum `json:"committed_offsets"`
 	HiddenTopics bool       `json:"hidden_topics,omitempty"`
 	// These are only for a share group.
-	Locked      *int64 `json:"locked,omitempty"`
-	DeadLetters *int64 `json:"waiting_dead_letters,omitempty"`
-	Delayed     int64  `json:"delayed,omitempty"`
+	Locked      *int64         `json:"locked,omitempty"`
+	DeadLetters *int64         `json:"waiting_dead_letters,omitempty"`
+	Delayed     int64          `json:"delayed,omitempty"`
+	Held        int64          `json:"held_keys,omitempty"`
+	Stops       map[string]int `json:"stopped_partitions,omitempty"`
 }
 
 var groupOrders = orders[listedGroup]{
@@ -74,6 +76,7 @@ func listGroups(c *call) (any, error) {
 			continue
 		}
 		row := listedGroup{ListedGroup: g.listed, Lag: g.Lag, Missed: g.Missed, Locked: g.Locked, DeadLetters: g.DeadLetters, Delayed: g.Delayed}
+		row.Held, row.Stops = g.Held, g.Stops
 		row.HiddenTopics = g.HiddenTopics && !ofTopic
 		if g.err == nil {
 			row.Members, row.Committed = new(len(g.Members)), sumCommittedOffsets(g.Group, scan.leaders.Topics)

@@ -39,6 +39,7 @@ func createGroup(c *call) (any, error) {
 	var body struct {
 		Group   string                `json:"group"`
 		Share   bool                  `json:"share"`
+		Ordered bool                  `json:"ordered"`
 		Topics  []string              `json:"topics"`
 		Configs map[string]configText `json:"configs"`
 		Force   bool                  `json:"force"`
@@ -55,7 +56,7 @@ func createGroup(c *call) (any, error) {
 	}
 
 	q := c.queue(body.Group)
-	done, err := q.Create(c.ctx, queue.Spec{Topics: body.Topics, Configs: configs, Force: body.Force})
+	done, err := q.Create(c.ctx, queue.Spec{Topics: body.Topics, Configs: configs, Ordered: body.Ordered, Force: body.Force})
 	if err != nil && done.Changed() {
 		err = fmt.Errorf("%w; the queue is not complete, and a repeat of the request finishes it", err)
 	}

@@ -238,6 +238,52 @@ paths:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Reset"}}}}
         default: {$ref: "#/components/responses/Error"}
 
+  /v1/groups/{group}/pause:
+    post:
+      operationId: pauseGroup
+      summary: Stop the deliveries to a share group
+      description: |
+        As `oncemq group pause`. Needs ALTER_CONFIGS on the group, and cluster version 6. After the
+        response, no partition locks a further record, so the waiting records use up no attempts. It is
+        safe to repeat. A consumer group's name gets 409 INCONSISTENT_GROUP_PROTOCOL.
+      parameters:
+        - $ref: "#/components/parameters/group"
+        - $ref: "#/components/parameters/groupName"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Pause"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/groups/{group}/resume:
+    post:
+      operationId: resumeGroup
+      summary: Restart the deliveries to a paused share group
+      description: |
+        As `oncemq group resume`. Needs ALTER_CONFIGS on the group. It is safe to repeat.
+      parameters:
+        - $ref: "#/components/parameters/group"
+        - $ref: "#/components/parameters/groupName"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Pause"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/groups/{group}/holds:
+    get:
+      operationId: listHeldKeys
+      summary: The held keys of an ordered queue
+      description: |
+        A key is held once its oldest record is rejected or has failed its last attempt, until that record
+        is retried or skipped. The list is sorted by topic, partition and offset, and is empty for other
+        groups. Needs DESCRIBE on the group, and leaves out the topics that the caller may not describe.
+        A `key` is null without READ on its topic, and if its record is deleted or cannot be read in time.
+      parameters:
+        - $ref: "#/components/parameters/group"
+        - $ref: "#/components/parameters/groupName"
+        - {name: from, in: query, description: The `next` of the previous page., schema: {type: string, example: "payments:4:17"}}
+        - {name: limit, in: query, schema: {type: integer, format: int32, minimum: 1, maximum: 100, default: 100}}
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/HeldKeyPage"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
   /v1/groups/{group}/dead-letters:
     get:
       operationId: listDeadLetters
@@ -1157,6 +1203,8 @@ components:
               locked: {$ref: "#/components/schemas/Locked"}
               waiting_dead_letters: {$ref: "#/components/schemas/WaitingDeadLetters"}
               delayed: {$ref: "#/components/schemas/Delayed"}
+              held_keys: {$ref: "#/components/schemas/HeldKeys"}
+              stopped_partitions: {$ref: "#/components/schemas/StoppedPartitions"}
               hidden_topics: {$ref: "#/components/schemas/HiddenTopics"}
               committed_offsets: {$ref: "#/components/schemas/OffsetSum"}
         total: {$ref: "#/components/schemas/Total"}
@@ -1166,6 +1214,9 @@ components:
     Locked: {type: integer, format: int64, description: "Only for a share group, if it is known. The part of the lag that is locked to members."}
     WaitingDeadLetters: {type: integer, format: int64, description: "Only for a share group, if it is known. The part of the lag that has failed, and waits for its dead letters."}
     Delayed: {type: integer, format: int64, description: "Only for a share group, if it is not 0. The part of the lag that waits for its next attempt."}
+    HeldKeys: {type: integer, format: int64, description: "Only for an ordered queue, if it is not 0. The keys whose oldest record has failed, and waits for a retry or a skip."}
+    Blocked: {type: integer, format: int64, description: "Only for an ordered queue, if it is not 0. The part of the lag that waits behind the failed records of held keys."}
+    StoppedPartitions: {type: object, additionalProperties: {type: integer, format: int32}, description: "Only if delivery to a share group has stopped. The number of partitions for each value of their `stopped`."}
     HiddenTopics: {type: boolean, description: "Present and true if the group's totals and partitions leave out topics that the caller may not describe."}
     OffsetSum:
       type: object
@@ -1197,6 +1248,11 @@ components:
         locked: {$ref: "#/components/schemas/Locked"}
         waiting_dead_letters: {$ref: "#/components/schemas/WaitingDeadLetters"}
         delayed: {$ref: "#/components/schemas/Delayed"}
+        ordered: {type: boolean, description: "Present and true if a share group has partitions and share.order=key."}
+        paused: {type: boolean, description: "Present and true if a share group has partitions and is paused."}
+        held_keys: {$ref: "#/components/schemas/HeldKeys"}
+        blocked: {$ref: "#/components/schemas/Blocked"}
+        stopped_partitions: {$ref: "#/components/schemas/StoppedPartitions"}
         hidden_topics: {$ref: "#/components/schemas/HiddenTopics"}
         members:
           type: array
@@ -1228,6 +1284,9 @@ components:
               locked: {$ref: "#/components/schemas/Locked"}
               waiting_dead_letters: {$ref: "#/components/schemas/WaitingDeadLetters"}
               delayed: {$ref: "#/components/schemas/Delayed"}
+              held_keys: {$ref: "#/components/schemas/HeldKeys"}
+              blocked: {$ref: "#/components/schemas/Blocked"}
+              stopped: {type: string, description: "Only if the partition delivers no new records to a share group. The reason is paused, unfinished_limit, dead_letter_limit, order_changing or undecodable. Later releases may add others."}
               member_id: {type: string, nullable: true, description: "Null if the partition is unassigned, and for a share group."}
         total: {type: integer, format: int32, description: The number of partitions on all pages.}
         warnings: {$ref: "#/components/schemas/Warnings"}
@@ -1273,22 +1332,52 @@ components:
       properties:
         group: {type: string, description: "Up to 243 letters, digits, dots, underscores and hyphens."}
         share: {type: boolean, description: Must be true.}
+        ordered: {type: boolean, description: "Deliver the records of each record key in order. It sets share.order=key, and needs cluster version 6."}
         topics: {type: array, items: {type: string}, description: The topics that the group reads. They must exist.}
         configs: {type: object, description: Group settings that replace or add to those of a queue., additionalProperties: {$ref: "#/components/schemas/ConfigValue"}}
         force: {type: boolean, description: "Create the retry topic although dead letters exist, which then count as not retried."}
     CreatedGroup:
       type: object
-      required: [group, subscribe, dead_letter_topic, created, created_topics, set, kept, new_positions]
+      required: [group, subscribe, dead_letter_topic, created, ordered, created_topics, set, kept, new_positions]
       properties:
         group: {type: string}
         subscribe: {type: array, items: {type: string}, description: The topics to which the workers must subscribe. The last is the retry topic.}
         dead_letter_topic: {type: string, description: Empty if the group has been set to have none.}
         created: {type: boolean, description: False if the group existed already.}
+        ordered: {type: boolean, description: True if the group has share.order=key.}
         created_topics: {type: array, items: {type: string}}
         set: {type: object, additionalProperties: {type: string}, description: The settings that the group has been given.}
         kept: {type: object, additionalProperties: {type: string}, description: The values of the settings that were left different from the requested ones.}
         new_positions: {type: integer, format: int32, description: The number of partitions in which the group had no start offset.}
         warnings: {$ref: "#/components/schemas/QueueWarnings"}
+    Pause:
+      type: object
+      required: [group, paused, locked]
+      properties:
+        group: {type: string}
+        paused: {type: boolean}
+        locked: {type: integer, format: int64, nullable: true, description: "The records that members have got before the pause, and have not acknowledged yet. Null if that is unknown, and after a resumption."}
+        warnings: {$ref: "#/components/schemas/Warnings"}
+    HeldKeyPage:
+      type: object
+      required: [holds, next]
+      properties:
+        holds: {type: array, items: {$ref: "#/components/schemas/HeldKey"}}
+        next: {type: string, nullable: true, description: "The `from` of the next page, or null on the last."}
+        warnings: {$ref: "#/components/schemas/Warnings"}
+    HeldKey:
+      type: object
+      required: [position, topic, partition, offset, retries, attempts, waiting, key]
+      properties:
+        position: {type: string, example: "payments:4:17", description: "The failed record as TOPIC:PARTITION:OFFSET, for a retry or a skip."}
+        topic: {type: string}
+        partition: {type: integer, format: int32}
+        offset: {type: integer, format: int64}
+        retries: {type: integer, format: int64, description: How often an operator has retried the record.}
+        attempts: {type: integer, format: int32, description: The record's deliveries since its last retry.}
+        waiting: {type: integer, format: int64, description: "The key's later records, as far as the workers' fetches have read the partition. It may include deleted ones."}
+        key: {$ref: "#/components/schemas/Bytes"}
+        key_truncated: {type: boolean, description: Present and true if `key` has only the first 256 bytes.}
     DeadLetterPage:
       type: object
       required: [dead_letter_topic, dead_letters]

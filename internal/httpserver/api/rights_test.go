@@ -353,6 +353,20 @@ func (r *rightsTest) checkQueueRoute(t *testing.T, prepare func() string, caseOf
 	}
 }
 
+// checkFlowRoutes checks the routes of a share group that need no topic, and returns them.
+func (r *rightsTest) checkFlowRoutes(t *testing.T, group string) (routes []string) {
+	toPause := []right{{acl.AlterConfigs, acl.Group(group)}}
+	for _, c := range []routeCase{
+		{route: "POST /v1/groups/{group}/pause", needs: toPause, shows: `"paused":true`},
+		{route: "POST /v1/groups/{group}/resume", needs: toPause, shows: `"paused":false`},
+		{route: "GET /v1/groups/{group}/holds", needs: []right{{acl.Describe, acl.Group(group)}}, shows: `"holds":[]`},
+	} {
+		r.checkQueueRoute(t, func() string { return group }, func(string) routeCase { return c })
+		routes = append(routes, c.route)
+	}
+	return routes
+}
+
 // checkQueueRoutes returns the routes that it has checked.
 func (r *rightsTest) checkQueueRoutes(t *testing.T) []string {
 	var group string
@@ -387,7 +401,7 @@ func (r *rightsTest) checkQueueRoutes(t *testing.T) []string {
 	for _, c := range []routeCase{list, retry} {
 		r.checkQueueRoute(t, func() string { return group }, func(string) routeCase { return c })
 	}
-	return []string{create(group).route, list.route, retry.route}
+	return append(r.checkFlowRoutes(t, group), create(group).route, list.route, retry.route)
 }
 
 func TestEveryRouteObeysACLs(t *testing.T) {

@@ -41,6 +41,12 @@ export function openCreateQueue() {
         h("code", {}, name(`retry.${values.group || "GROUP"}`)),
         ", which is created with the dead-letter topic.",
       ]),
+      h(
+        "label.check",
+        {},
+        h("input", { type: "checkbox", name: "ordered" }),
+        "Keep the records of each key in order. A failed record then holds up its key until you retry or skip it.",
+      ),
       field(
         "Other settings",
         h("textarea", {
@@ -66,6 +72,7 @@ export function openCreateQueue() {
       const result = await send("POST", apiURL(["groups"]), {
         group: values.group,
         share: true,
+        ordered: Boolean(values.ordered),
         topics: values.topics.split(/[\s,]+/).filter(Boolean),
         configs: Object.fromEntries(configs),
         force: Boolean(values.force),

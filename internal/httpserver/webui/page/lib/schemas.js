@@ -237,6 +237,8 @@
  * @property {number} [locked]
  * @property {number} [delayed]
  * @property {number} [waiting_dead_letters]
+ * @property {number} [held_keys]
+ * @property {Record<string, number>} [stopped_partitions]
  * @property {boolean} [hidden_topics]
  */
 
@@ -245,6 +247,9 @@
  * @property {string} protocol
  * @property {number} coordinator
  * @property {{ member_id: string, instance_id: string | null, client_id: string, host: string, topics?: string[] }[]} members
+ * @property {boolean} [ordered]
+ * @property {boolean} [paused]
+ * @property {number} [blocked]
  * @property {GroupPartition[]} partitions
  * @property {number} total
  */
@@ -261,7 +266,21 @@
  * @property {number} [locked]
  * @property {number} [delayed]
  * @property {number} [waiting_dead_letters]
+ * @property {number} [held_keys]
+ * @property {string} [stopped]
  * @property {string | null} member_id
+ */
+
+/**
+ * @typedef {object} HeldKey
+ * @property {string} position
+ * @property {string} topic
+ * @property {number} partition
+ * @property {number} offset
+ * @property {number} attempts
+ * @property {number} waiting
+ * @property {Bytes} key
+ * @property {boolean} [key_truncated]
  */
 
 /** @typedef {{ partition: number, committed_offset: number | null, new_offset: number }} Reset */

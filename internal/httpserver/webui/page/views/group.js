@@ -3,10 +3,11 @@
 
 import { button } from "../components/controls.js";
 import { empty } from "../components/empty.js";
-import { card, figures, muted, notice } from "../components/layout.js";
+import { badge, card, figures, muted, notice } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { pageRange, pager, table } from "../components/table.js";
 import { openDeleteGroup } from "../dialogs/delete_group.js";
+import { openPause, openResume } from "../dialogs/pause.js";
 import { openResetOffsets } from "../dialogs/reset_offsets.js";
 import { get, groupURL } from "../lib/api.js";
 import { h } from "../lib/dom.js";
@@ -16,6 +17,7 @@ import { link } from "../lib/router.js";
 import { name } from "../lib/text.js";
 import { deadLettersCard } from "./dead_letters.js";
 import { groupIdle, groupLag, groupState, isShare } from "./groups.js";
+import { flowNotices, holdsCard } from "./holds.js";
 import { endOffset } from "./partitions.js";
 import { topicLink } from "./topics.js";
 
@@ -41,6 +43,10 @@ export function groupView(groupName) {
     actions: data && [
       button("trash", "Delete", () => openDeleteGroup(data), { class: "risky" }),
       button("rewind", "Reset offsets", () => openResetOffsets(data)),
+      isShare(data) &&
+        (data.paused
+          ? button("play", "Resume", () => openResume(groupName), { class: "primary" })
+          : button("pause", "Pause", () => openPause(groupName))),
     ],
     body: data
       ? loaded(group, () =>
@@ -49,8 +55,10 @@ export function groupView(groupName) {
             {},
             data.hidden_topics &&
               notice("info", "The totals and offsets leave out topics that you may not describe."),
+            flowNotices(data),
             deadLetterNotice(data),
             card({ id: "summary" }, summary(data)),
+            Boolean(data.held_keys) && holdsCard(data),
             card({ id: "members", title: "Members" }, members(data)),
             card({ id: "offsets", title: "Offsets" }, isShare(data) ? queues(data) : offsets(data)),
             isShare(data) && deadLettersCard(groupName),
@@ -72,7 +80,16 @@ function summary(group) {
     !isShare(group) && !group.member_count && ["Idle", groupIdle(group)],
     isShare(group) && ["Locked", count(group.locked)],
     Boolean(group.delayed) && ["Delayed", count(group.delayed)],
-    ["Protocol", group.type, group.protocol && ["assignor ", name(group.protocol)]],
+    Boolean(group.ordered || group.held_keys) && [
+      "Held keys",
+      count(group.held_keys ?? 0),
+      group.blocked ? `${plural(group.blocked, "record")} behind them` : null,
+    ],
+    [
+      "Protocol",
+      group.type,
+      group.ordered ? "ordered by key" : group.protocol && ["assignor ", name(group.protocol)],
+    ],
     ["Coordinator", `Node ${group.coordinator}`],
   ]);
 }
@@ -173,7 +190,7 @@ function offsets({ partitions, members, total }) {
 }
 
 /** @param {Group} group a share group */
-function queues({ partitions, total }) {
+function queues({ partitions, total, held_keys: held }) {
   if (total === 0)
     return empty("topics", "No offsets", "The group has not started to read any partition.");
   return [
@@ -188,7 +205,7 @@ function queues({ partitions, total }) {
           cell: (p) => (p.committed_offset === null ? count(null) : committed(p)),
         },
         { title: "End offset", class: "number optional", cell: (p) => endOffset(p.topic, p) },
-        { title: "Lag", class: "number", hint: "Records that are not finished", cell: groupLag },
+        { title: "Lag", class: "number", hint: "Records that are not finished", cell: queueLag },
         {
           title: "Locked",
           class: "number optional",
@@ -208,12 +225,24 @@ function queues({ partitions, total }) {
           hint: "Failed records that wait until their dead letters are written",
           cell: (p) => count(p.waiting_dead_letters),
         },
+        Boolean(held) && {
+          title: "Held keys",
+          class: "number optional",
+          hint: "Keys whose oldest record has failed, and waits for a retry or a skip",
+          cell: (p) => count(p.locked === undefined ? null : (p.held_keys ?? 0)),
+        },
       ],
       partitions,
       (p) => `${p.topic} ${p.partition}`,
     ),
     pager(total),
   ];
+}
+
+/** @param {import("../lib/schemas.js").GroupPartition} partition */
+function queueLag(partition) {
+  const stopped = partition.stopped && partition.stopped !== "paused";
+  return [groupLag(partition), stopped && [" ", badge("bad", "stopped")]];
 }
 
 /** @param {import("../lib/schemas.js").GroupPartition} partition */

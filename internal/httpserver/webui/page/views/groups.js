@@ -13,6 +13,7 @@ import { useList } from "../lib/lists.js";
 import { OffsetRates } from "../lib/rates.js";
 import { link, param } from "../lib/router.js";
 import { name } from "../lib/text.js";
+import { flowBadges } from "./holds.js";
 
 /**
  * @typedef {import("../lib/schemas.js").ListedGroup & {
@@ -105,7 +106,7 @@ function groupTable(list, topic) {
         class: "number",
         hint: `Records that the group has yet to read${where}, or as a share group to finish`,
         sort: "lag",
-        cell: listedLag,
+        cell: (g) => [listedLag(g), flowBadges(g)],
       },
       {
         title: "Rate",
