@@ -17,6 +17,9 @@ var (
 	shareAge     = scrape.Gauges("oncemq_share_group_oldest_unfinished_age_seconds", "Age of the oldest record of a partition that a share group has not finished, or 0 without a lag. It follows the timestamp of the record's batch, within the times at which the leader's scrapes have seen the log grow. Reported like the lag.", "group", "topic", "partition")
 	shareDelayed = scrape.Gauges("oncemq_share_group_delayed_records", "Records of a partition that wait for their next attempt in a share group, because of share.retry.backoff.ms. Reported by the leader.", "group", "topic", "partition")
 	shareLetters = scrape.Gauges("oncemq_share_group_waiting_dead_letters", "Rejected or exhausted records of a partition whose dead letters are not committed yet. Reported by the leader, whose log says why they wait.", "group", "topic", "partition")
+	shareHeld    = scrape.Gauges("oncemq_share_group_held_keys", "Keys of an ordered queue in a partition whose oldest record has failed, and which wait for `oncemq group retry` or `oncemq group skip`. Reported by the leader.", "group", "topic", "partition")
+	shareBlocked = scrape.Gauges("oncemq_share_group_blocked_records", "Records of a partition that wait behind the failed records of held keys, as far as the members' fetches have read the partition. Reported by the leader.", "group", "topic", "partition")
+	shareStopped = scrape.Gauges("oncemq_share_group_stopped", "1 if a partition delivers no new records to a share group, with the reason: paused, unfinished_limit, dead_letter_limit, order_changing or undecodable. Otherwise 0, with an empty reason. Reported like the lag.", "group", "topic", "partition", "reason")
 	shareRecords = scrape.Counters("oncemq_share_group_records_total", "Records of a share group in the partitions that this node leads, by outcome: accepted, rejected or released by a member, expired with their lock or session, exhausted by their last attempt, dead_lettered or, without a dead-letter topic, dropped after a rejection or exhaustion, or deleted before they were finished. Groups beyond 1,000 on a node have the empty name.", "group", "outcome")
 )
 
@@ -34,6 +37,14 @@ func putShares(s scrape.Sink, v sharecalls.Stats) {
 		s.Put(shareLocked, float64(p.Locked), labels...)
 		s.Put(shareDelayed, float64(p.Delayed), labels...)
 		s.Put(shareLetters, float64(p.DeadLetters), labels...)
+		s.Put(shareHeld, float64(p.Held), labels...)
+		s.Put(shareBlocked, float64(p.Blocked), labels...)
+
+		stopped := 0.0
+		if p.Stop != share.Flowing {
+			stopped = 1
+		}
+		s.Put(shareStopped, stopped, append(labels, p.Stop.String())...)
 	}
 
 	for group, counts := range v.Counts {

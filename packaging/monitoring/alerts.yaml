@@ -305,6 +305,42 @@ groups:
             few, or the record keeps failing.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-queue-does-not-drain
 
+      # Only an operator ends a hold. The sum outlasts a change of leader.
+      - alert: OnceMQShareGroupKeysHeld
+        expr: sum by (job, group, topic) (max by (job, group, topic, partition) (oncemq_share_group_held_keys)) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Ordered queue {{ $labels.group }} holds {{ $value }} keys of {{ $labels.topic }}
+          description: >-
+            The oldest record of each has failed, and its later records wait until you retry or skip it.
+            `oncemq group describe {{ $labels.group }}` lists the keys with their records.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/ordered-queues.md#release-a-held-key
+
+      # At a limit, each record that finishes lets another one in, so a single scrape may find no stop.
+      - alert: OnceMQShareGroupStopped
+        expr: >-
+          max by (job, group, topic, reason) (max_over_time(oncemq_share_group_stopped{reason!="paused"}[2m])) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Share group {{ $labels.group }} gets no new records from {{ $labels.topic }} ({{ $labels.reason }})
+          description: >-
+            A partition has stopped at a limit, at a batch that cannot be decoded, or for a change of
+            share.order. `oncemq group describe {{ $labels.group }}` names it.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-queue-has-stopped
+
+      - alert: OnceMQShareGroupPaused
+        expr: max by (job, group) (oncemq_share_group_stopped{reason="paused"}) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: Share group {{ $labels.group }} has been paused for 30 minutes
+          description: >-
+            Its workers get no records, and retention does not wait.
+            `oncemq group resume {{ $labels.group }}` restarts it.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-queue-has-stopped
+
       # A new leader can count records before its first scrape, which increase() would not show.
       - alert: OnceMQShareGroupMissedRecords
         expr: >-
@@ -314,7 +350,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Share group {{ $labels.group }} has missed records
-          description: Retention or a trim deleted them before the group finished them.
+          description: Retention, compaction or a trim removed them before the group finished them.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
       - alert: OnceMQShareGroupDroppedRecords

@@ -304,6 +304,30 @@ tests:
         exp_samples:
           - {labels: '{alertname="OnceMQShareGroupBacklogOld", group="idle", topic="t"}', value: 1}
 
+  - name: queues are held, stopped or paused across a change of leader, and others only briefly
+    interval: 1m
+    input_series:
+      - {series: 'oncemq_share_group_held_keys{job="oncemq", instance="a", group="held", topic="t", partition="0"}', values: 2x5 stale}
+      - {series: 'oncemq_share_group_held_keys{job="oncemq", instance="b", group="held", topic="t", partition="0"}', values: _x6 2x30}
+      - {series: 'oncemq_share_group_held_keys{job="oncemq", instance="a", group="retried", topic="t", partition="0"}', values: 0x4 1 0x30}
+      - {series: 'oncemq_share_group_stopped{job="oncemq", instance="a", group="full", topic="t", partition="0", reason="unfinished_limit"}', values: 1 1 1 stale 1x30}
+      - {series: 'oncemq_share_group_stopped{job="oncemq", instance="a", group="switched", topic="t", partition="0", reason="order_changing"}', values: _x3 1 1 stale}
+      - {series: 'oncemq_share_group_stopped{job="oncemq", instance="a", group="forgotten", topic="t", partition="0", reason="paused"}', values: 1x35}
+      - {series: 'oncemq_share_group_stopped{job="oncemq", instance="a", group="resumed", topic="t", partition="0", reason="paused"}', values: 1x20 stale}
+      - {series: 'oncemq_share_group_stopped{job="oncemq", instance="a", group="flowing", topic="t", partition="0"}', values: 0x35}
+    promql_expr_test:
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing", group!=""})
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="OnceMQShareGroupKeysHeld", group="held"}', value: 1}
+          - {labels: '{alertname="OnceMQShareGroupStopped", group="full"}', value: 1}
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing", group!=""})
+        eval_time: 31m
+        exp_samples:
+          - {labels: '{alertname="OnceMQShareGroupKeysHeld", group="held"}', value: 1}
+          - {labels: '{alertname="OnceMQShareGroupStopped", group="full"}', value: 1}
+          - {labels: '{alertname="OnceMQShareGroupPaused", group="forgotten"}', value: 1}
+
   - name: one share group's dead letters wait across a change of leader, and another's are written
     interval: 1m
     input_series:
