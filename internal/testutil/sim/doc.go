@@ -50,7 +50,8 @@
 // The seeds above ShareSeeds also have share groups. Members accept, release, reject and renew
 // records, stall and vanish (sharemember.go, sharesession.go). An operator resets and deletes offsets,
 // and nodes lose their metadata lease (share.go). Joins, reports and writes of dead letters fail or
-// are late (sharehost.go).
+// are late (sharehost.go). Most groups are ordered, with few keys, a weak hash and little room for hints.
+// The operator changes that setting, pauses groups, and retries and skips held keys (shareholds.go).
 //
 // Invariants, checked from outside the system:
 //
@@ -119,7 +120,7 @@
 //  40. A retry is never taken for another batch, even with new timestamps. Another batch with the
 //     same sequences is never taken for a verified retry, and is stored only by its keys (reuse.go).
 //  41. Share frames, snapshots and checksums match a replay with a record for each offset. Delivery
-//     counts rise by one, and no more records are unfinished than the limit of locks (sharelog.go).
+//     counts rise by one, and no more records are locked than the limit allows (sharelog.go).
 //  42. A record is finished only if its lock's holder has accepted or rejected it, a last attempt was
 //     sent and has failed, or it is gone. A failed record waits for its dead letter (sharerules.go).
 //  43. A delivery, an accept, a reject, a reported start offset and the failure behind a dead letter
@@ -131,4 +132,10 @@
 //  47. A removed file is shortened only once its removal is durable and it has no other reader. No
 //     start finds such a file, and the space of all removed files is free in the end (freeing.go).
 //  48. On a full disk, a removal frees its file at once, and an earlier one does so without a rest.
+//  49. An ordered group delivers only a key's oldest unfinished record, and only once its predecessor's
+//     finish is committed. A head finishes only by an accept or a skip, or if it is gone and has not
+//     failed. A cursor counts its waiting records exactly, unless some were removed (shareorder.go).
+//  50. A retry or a skip affects only the failure that it names, once, and is committed before its
+//     response. A group changes its order only with nothing unfinished, and a paused one sends nothing.
+//  51. A stored delay is neither shortened nor started again by a new leader.
 package sim

@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/sections"
+	"github.com/oncemq/oncemq/internal/replication/sharequeue"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -91,10 +92,11 @@ type process struct {
 	pass                         *pass // the running one, or nil
 	jobs                         []job
 	conns                        []*conn
-	waiting                      int             // submitted batches without a response
-	coordinator                  *txnCoordinator // nil unless it coordinates transactions, or believes so
-	accepted                     txn.Connection  // the last connection of a transactional client
-	coordinatedIn                batch.Term      // the last term in which it has loaded a coordinator
+	waiting                      int                // submitted batches without a response
+	coordinator                  *txnCoordinator    // nil unless it coordinates transactions, or believes so
+	accepted                     txn.Connection     // the last connection of a transactional client
+	coordinatedIn                batch.Term         // the last term in which it has loaded a coordinator
+	shareBudget                  *sharequeue.Budget // nil until a share group needs it
 }
 
 // job is a background job of a replica.

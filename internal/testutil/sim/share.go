@@ -36,16 +36,25 @@ type shareQueue struct {
 	// current is what the coordinator stores, or nil. Until emptyUntil, no member subscribes.
 	current    *shareOffset
 	emptyUntil time.Duration
+
+	// ordered replaces that of settings, and switches counts its changes.
+	ordered     bool
+	switches    int
+	pausedUntil time.Duration
 }
+
+func (w *world) paused(q *shareQueue) bool { return !w.healed && w.now < q.pausedUntil }
 
 // shares gives a Swarm share groups.
 func (d drawer) shares(s *Swarm) {
+	s.ShareStoresDelays = d.IntN(8) > 0
 	for i := range 1 + d.IntN(2) {
 		group := share.Settings{
 			LockDuration:  d.span(50*time.Millisecond, 2*time.Second>>d.IntN(4)),
 			DeliveryLimit: share.DeliveryCount(2 + d.IntN(3)),
 			MaxLocks:      4 << d.IntN(5),
 			ReadCommitted: i == 0,
+			Ordered:       s.ShareStoresDelays && d.IntN(5) < 3,
 		}
 		if d.IntN(3) > 0 {
 			group.DeadLetterTopic = "dlq.payments"
@@ -54,7 +63,7 @@ func (d drawer) shares(s *Swarm) {
 		}
 		if d.IntN(2) == 0 {
 			first := d.span(time.Millisecond, 200*time.Millisecond)
-			group.Backoff = share.Backoff{First: first, Max: 3 * first}
+			group.Backoff = share.Backoff{First: first, Max: 3 * first, Jitter: 0.2}
 		}
 		s.ShareGroups = append(s.ShareGroups, group)
 	}
@@ -65,6 +74,14 @@ func (d drawer) shares(s *Swarm) {
 	s.DeleteOffsets = d.maybe(2*time.Second, 8*time.Second)
 	s.ShareOutage = d.maybe(time.Second, 6*time.Second)
 	s.Stale = d.maybe(time.Second, 4*time.Second)
+	s.ShareKeys = 2 << d.IntN(5)
+	s.ShareHintBytes = []int64{0, 48, 256, 1 << 20}[d.IntN(4)]
+	s.ShareUnfinishedBytes = []int64{4 << 10, 1 << 30, 1 << 30}[d.IntN(3)]
+	if s.ShareStoresDelays {
+		s.SwitchOrder = d.maybe(time.Second, 6*time.Second)
+		s.PauseShares = d.maybe(time.Second, 4*time.Second)
+		s.AttendHolds = d.span(50*time.Millisecond, time.Second)
+	}
 	s.Rules = 0 // the members need all partitions
 
 	// The seed is to take not much longer than without share groups.
@@ -80,7 +97,7 @@ func (w *world) planShares() {
 	s, t := w.swarm, &w.shares
 	for i, settings := range s.ShareGroups {
 		for _, spec := range w.partitions {
-			q := &shareQueue{name: fmt.Sprint("workers-", i), spec: spec, settings: &settings}
+			q := &shareQueue{name: fmt.Sprint("workers-", i), spec: spec, settings: &settings, ordered: settings.Ordered}
 			t.queues = append(t.queues, q)
 			spec.ledger.shares.queues[q.name] = q
 			w.startShareMembers(q)
@@ -92,6 +109,13 @@ func (w *world) planShares() {
 	}
 	onOne(s.ResetOffsets, w.resetShareOffset)
 	onOne(s.DeleteOffsets, w.deleteShareOffset)
+	onOne(s.AttendHolds/time.Duration(len(t.queues)), w.attendHolds)
+	onOne(s.SwitchOrder, func(q *shareQueue) {
+		q.ordered = s.ShareStoresDelays && !q.ordered
+		q.switches++
+		w.trace.add(w.now, "g%d: %s is to be ordered: %t", q.spec.group, q.name, q.ordered)
+	})
+	onOne(s.PauseShares, w.pauseShares)
 	onOne(3*s.Safety, func(q *shareQueue) {
 		w.trace.add(w.now, "%s no longer has a dead-letter topic", q.name)
 		q.settings.DeadLetterTopic = ""
@@ -112,6 +136,11 @@ func (w *world) resetShareOffset(q *shareQueue) {
 		back := w.rng.Int64N(int64(high)+1) >> w.rng.IntN(5)
 		w.storeShareOffset(q, high+2-batch.Offset(back), high)
 	}
+}
+
+func (w *world) pauseShares(q *shareQueue) {
+	q.pausedUntil = w.now + w.between(0, time.Second)
+	w.trace.add(w.now, "g%d: %s is paused until %v", q.spec.group, q.name, q.pausedUntil)
 }
 
 func (w *world) deleteShareOffset(q *shareQueue) {
@@ -148,6 +177,7 @@ func (w *world) drainShares() {
 	w.shares.draining = true
 	for _, q := range w.shares.queues {
 		w.startShareMembers(q)
+		w.attendHoldsWhileDraining(q)
 	}
 
 	// The backlog can be of any size, so the limit is on the time without progress.

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"context"
 	"encoding/binary"
 	"time"
 
@@ -29,6 +30,9 @@ func (h *host) Shares() sharequeue.Host {
 	}
 
 	m.shareHost = &shareHost{host: h, world: w}
+	if began, leader := w.timeOfDay(), m.shareHost; !w.healed {
+		w.after(w.between(0, 50*time.Millisecond), func() { leader.checkDelays(began) })
+	}
 	return m.shareHost
 }
 
@@ -36,7 +40,10 @@ func (h *shareHost) queue(group string) *shareQueue { return h.member.spec.ledge
 
 // Settings implements sharequeue.Host.
 func (h *shareHost) Settings(group string, _ settings.ShareDefaults) share.Settings {
-	return *h.queue(group).settings
+	q := h.queue(group)
+	s := *q.settings
+	s.Ordered, s.Paused, s.StoresDelays = q.ordered, h.world.paused(q), h.world.swarm.ShareStoresDelays
+	return s
 }
 
 // Count implements sharequeue.Host.
@@ -45,10 +52,60 @@ func (h *shareHost) Count(_ string, outcome share.Outcome, records int64) {
 }
 
 // Time implements sharequeue.Host.
-func (h *shareHost) Time() time.Time { return time.Unix(1_700_000_000, 0).Add(h.world.now) }
+func (h *shareHost) Time() time.Time { return h.world.timeOfDay() }
+
+func (w *world) timeOfDay() time.Time { return time.Unix(1_700_000_000, 0).Add(w.now) }
 
 // Budget implements sharequeue.Host.
-func (*shareHost) Budget() *sharequeue.Budget { return sharequeue.NewBudget(1<<10, 1<<30) }
+func (h *shareHost) Budget() *sharequeue.Budget {
+	p, s := h.member.process, h.world.swarm
+	if p.shareBudget == nil {
+		p.shareBudget = sharequeue.NewBudget(s.ShareHintBytes, s.ShareUnfinishedBytes)
+	}
+	return p.shareBudget
+}
+
+// checkDelays requires that a leader delays no record whose delay was over when that leader began.
+func (h *shareHost) checkDelays(began time.Time) {
+	w, m := h.world, h.member
+	if m.shareHost != h || !m.isCurrent() || !w.swarm.ShareStoresDelays {
+		return
+	}
+
+	var all []share.Progress
+	asked := m.spec.ledger.last()
+	w.calls.begin(m.process, time.Second, func(ctx context.Context) { all, _ = m.partition.Shares().Progress(ctx) }, func() {
+		if m.shareHost != h || asked != m.spec.ledger.last() {
+			return
+		}
+
+		for _, p := range all {
+			running, over := m.spec.ledger.shares.groups[p.Group].delaysAt(began)
+			w.countIf(shareDelaysInherited, over > 0)
+			if p.Delayed > running {
+				w.fail("group %d: a new leader delays %d records of %s, but the delays of all but %d were over", m.spec.group, p.Delayed, p.Group, running)
+			}
+		}
+	})
+}
+
+// delaysAt counts the delivered open records whose delay may run after a time, and those whose delay is over.
+func (o *shareOffset) delaysAt(t time.Time) (running, over int64) {
+	backoff := o.queue.settings.Backoff
+	for _, r := range o.records[o.start-o.first:] {
+		if r.status != statusOpen || len(r.delivered) == 0 {
+			continue
+		}
+
+		longest := time.Duration(float64(backoff.After(share.DeliveryCount(len(r.delivered)))) * (1 + backoff.Jitter))
+		if r.returned != 0 && t.Sub(time.UnixMilli(int64(r.returned))) > longest {
+			over++
+		} else {
+			running++
+		}
+	}
+	return running, over
+}
 
 // Join implements sharequeue.Host.
 func (h *shareHost) Join(group string, done func(share.Reported, error)) {
@@ -170,7 +227,10 @@ func (h *shareHost) delay() time.Duration {
 // storeShareOffset has the coordinator draw a state ID. high is a leader's high watermark.
 func (w *world) storeShareOffset(q *shareQueue, start, high batch.Offset) {
 	log := q.spec.ledger.shares
-	o := &shareOffset{queue: q, number: len(log.byID) + 1, asked: start, reported: start, highThen: high, hasDeadLetter: map[batch.Offset]bool{}}
+	o := &shareOffset{
+		queue: q, number: len(log.byID) + 1, asked: start, reported: start, highThen: high, switches: q.switches,
+		hasDeadLetter: map[share.Head]bool{}, resolutions: map[shareResolution]bool{},
+	}
 	binary.BigEndian.PutUint64(o.id[:], w.rng.Uint64()|1)
 	w.trace.add(w.now, "g%d: %s gets the state ID %x at offset %d", q.spec.group, q.name, o.id[:2], start)
 

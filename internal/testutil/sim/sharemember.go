@@ -10,7 +10,7 @@ import (
 )
 
 // poisonEvery is the distance between the records that no member accepts or rejects. If their attempts
-// never end, they succeed after healing.
+// never end, they succeed after healing. In an ordered group they hold their keys otherwise.
 const poisonEvery = 23
 
 // shareMember reads one partition for a share group, with one request in flight. It accepts,

@@ -61,8 +61,9 @@ type shareAttempt struct {
 	sent    time.Duration
 	// lockedUntil is the earliest time at which the lock may expire.
 	lockedUntil time.Duration
-	// under is set by checkSent.
-	under *shareOffset
+	// under and record are set by checkSent.
+	under  *shareOffset
+	record *shareRecord
 }
 
 // asked reports whether the session has made such an acknowledgment, and was not told that it failed.
@@ -75,32 +76,64 @@ func (a *shareAttempt) mayHaveFailed(now time.Duration) bool {
 	return a.session.ended || now >= a.lockedUntil || a.asked(share.Release, share.Gap)
 }
 
-// checkDelivery checks a frame's delivery before it is applied. first means that the offset is new.
-func (l *shareLog) checkDelivery(o *shareOffset, at batch.Offset, count uint64, first bool) error {
-	settings := o.queue.settings
-	r := o.record(at)
-	before := len(r.delivered)
-	repeatsUnsent := before > 0 && count == uint64(before) && (r.sent == nil || r.sent.count < before)
-	if count != uint64(before)+1 && !repeatsUnsent {
+// checkAdmitted checks that a group that is not ordered may start another record.
+func (l *shareLog) checkAdmitted(o *shareOffset) error {
+	var unfinished, failed int64
+	for _, r := range o.records[o.start-o.first:] {
+		if r.status != statusFinished {
+			unfinished++
+		}
+		if r.status == statusRejected || r.status == statusExhausted {
+			failed++
+		}
+	}
+
+	q := o.queue
+	l.world.countIf(shareLimitsPassed, unfinished >= q.settings.MaxLocks)
+	switch {
+	case failed >= q.settings.MaxLocks:
+		return fmt.Errorf("%d records await their dead letters, which is the limit", failed)
+	case q.ordered && o.switches == q.switches:
+		return errors.New("the group has had share.order=key since before its state ID")
+	}
+	return nil
+}
+
+// checkDelivery checks a frame's delivery before it is applied.
+func (l *shareLog) checkDelivery(o *shareOffset, at batch.Offset, count uint64) error {
+	settings, r := o.queue.settings, o.record(at)
+	before := uint64(len(r.delivered))
+
+	switch {
+	case count != before+1 && (count != before || !r.lastUnsent()):
 		return fmt.Errorf("it has had %d deliveries", before)
-	}
-	if settings.ReadCommitted && at >= l.ledger.txns.stableAt(l.ledger.high) {
+	case settings.ReadCommitted && at >= l.ledger.txns.stableAt(l.ledger.high):
 		return errors.New("it is not stable")
-	}
-	if !first {
+	case r.returned == 0:
 		return nil
 	}
 
-	var unfinished int64
-	for _, r := range o.records[o.start-o.first:] {
-		if r.status != statusFinished && len(r.delivered) > 0 {
-			unfinished++
-		}
+	// The stored time is rounded up.
+	waited := l.world.timeOfDay().Sub(time.UnixMilli(int64(r.returned) - 1))
+	if waited < settings.Backoff.After(share.DeliveryCount(before)) {
+		return fmt.Errorf("its previous attempt has failed only %v earlier", waited)
 	}
-	l.world.countIf(shareLimitsReached, unfinished+1 == settings.MaxLocks)
-	if unfinished >= settings.MaxLocks {
-		return fmt.Errorf("%d records are unfinished, which is the limit", unfinished)
+	return nil
+}
+
+// noteReturned follows the time at which an open record's latest attempt has failed. That time never
+// changes, or the delay would start again.
+func (l *shareLog) noteReturned(r *shareRecord, returned uint64) error {
+	switch {
+	case returned == r.returned:
+	case r.returned != 0:
+		return fmt.Errorf("its attempt has already failed at %d", r.returned)
+	case !l.world.swarm.ShareStoresDelays:
+		return errors.New("the cluster version has no times of failure")
+	case len(r.delivered) == 0 || int64(returned) > l.world.timeOfDay().UnixMilli()+1:
+		return errors.New("it cannot have failed then")
 	}
+	r.returned = returned
 	return nil
 }
 
@@ -121,29 +154,50 @@ func (l *shareLog) checkFailed(o *shareOffset, r *shareRecord, status uint64) er
 	return nil
 }
 
-// checkFinished checks that a record has a reason to be finished.
+// mayFailWithoutLetter reports whether an open record may have failed in a group without a dead-letter topic.
+func (l *shareLog) mayFailWithoutLetter(o *shareOffset, r *shareRecord) bool {
+	withoutLetters := o.queue.settings.DeadLetterTopic == "" // no group gets a topic later
+	return withoutLetters && (l.checkFailed(o, r, statusRejected) == nil || l.checkFailed(o, r, statusExhausted) == nil)
+}
+
+// checkLettered checks that a failed record need not wait for its dead letter any longer.
+func (l *shareLog) checkLettered(o *shareOffset, at batch.Offset) error {
+	committed := o.hasDeadLetter[share.Head{Offset: at, Retries: uint32(o.record(at).retries)}]
+	l.world.countIf(shareLettersWaived, !committed)
+	if !committed && o.queue.settings.DeadLetterTopic != "" {
+		return errors.New("its dead letter is not committed")
+	}
+	return nil
+}
+
+// checkFinished checks that a record without a key has a reason to be finished.
 func (l *shareLog) checkFinished(o *shareOffset, at batch.Offset) error {
-	w, r, settings := l.world, o.record(at), o.queue.settings
-	withoutLetters := settings.DeadLetterTopic == "" // no group gets a topic later
-	if r.status != statusOpen {
-		w.countIf(shareLettersWaived, !o.hasDeadLetter[at])
-		if !o.hasDeadLetter[at] && !withoutLetters {
-			return errors.New("its dead letter is not committed")
-		}
+	switch r := o.record(at); {
+	case r.status != statusOpen:
+		return l.checkLettered(o, at)
+	case r.mayBeAccepted(), l.mayFailWithoutLetter(o, r):
 		return nil
 	}
+	return l.checkGone(o, at)
+}
 
-	switch k := l.ledger.keyed; {
-	case r.sent != nil && r.sent.count == len(r.delivered) && r.sent.asked(share.Accept):
-	case withoutLetters && (l.checkFailed(o, r, statusRejected) == nil || l.checkFailed(o, r, statusExhausted) == nil):
+// hasNoRecord reports whether an offset has never had a record for a group.
+func (l *shareLog) hasNoRecord(o *shareOffset, at batch.Offset) bool {
+	if !l.ledger.decoded {
+		return false
+	}
+	k := l.ledger.keyed
+	return k.records[at].end < 0 || k.hidden(at) && (o.queue.settings.ReadCommitted || k.records[at].part.marker == at)
+}
+
+// checkGone checks that an offset has no record to deliver.
+func (l *shareLog) checkGone(o *shareOffset, at batch.Offset) error {
+	switch w, k := l.world, l.ledger.keyed; {
 	case at < l.logStart():
-	case !l.ledger.decoded:
-		return errors.New("it was not accepted, and has not failed or been deleted")
-	case k.records[at].end < 0:
-		w.counts[shareDuplicatesSkipped]++
-	case k.hidden(at) && (settings.ReadCommitted || k.records[at].part.marker == at):
-		w.countIf(shareAbortedSkipped, k.records[at].part.marker != at)
-	case !k.survives(at, k.state()):
+	case l.hasNoRecord(o, at):
+		w.countIf(shareDuplicatesSkipped, k.records[at].end < 0)
+		w.countIf(shareAbortedSkipped, k.hidden(at) && k.records[at].part.marker != at)
+	case l.ledger.decoded && !k.survives(at, k.state()):
 		w.counts[shareCompactedSkipped]++
 	default:
 		return errors.New("it was not accepted, and has not failed or been removed")
@@ -169,7 +223,7 @@ func (l *shareLog) checkSent(a *shareAttempt, arrived int, others []*shareAttemp
 	if o == nil {
 		return errors.New("the group has no committed state")
 	}
-	r := o.record(a.offset)
+	r := o.recordAfter(a.offset, applied)
 	if r == nil || a.count < 1 || a.count > len(r.delivered) || r.delivered[a.count-1] > applied {
 		return errors.New("that delivery is not committed")
 	}
@@ -177,7 +231,11 @@ func (l *shareLog) checkSent(a *shareAttempt, arrived int, others []*shareAttemp
 		return errors.New("its state ID was replaced before the session arrived")
 	}
 
-	a.under = o
+	if err := errors.Join(o.checkPredecessor(a.offset, applied), l.checkLocks(o, a)); err != nil {
+		return err
+	}
+
+	a.under, a.record = o, r
 	isLast := q.isLastAttempt
 	l.world.countIf(shareLastAttempts, isLast(a))
 	for _, other := range others {
@@ -205,9 +263,26 @@ func (l *shareLog) checkSent(a *shareAttempt, arrived int, others []*shareAttemp
 	return nil
 }
 
+// checkLocks checks that the leader of an attempt has room for its lock.
+func (l *shareLog) checkLocks(o *shareOffset, a *shareAttempt) error {
+	locks := int64(1)
+	for _, r := range o.records[o.start-o.first:] {
+		other := r.sent
+		if other != nil && other.leader == a.leader && !other.mayHaveFailed(l.world.now) && !other.asked(share.Accept, share.Reject) {
+			locks++
+		}
+	}
+
+	l.world.countIf(shareLimitsReached, locks == o.queue.settings.MaxLocks)
+	if locks > o.queue.settings.MaxLocks {
+		return fmt.Errorf("%d other records are locked, which is the limit", locks-1)
+	}
+	return nil
+}
+
 // checkConfirmed checks an accept or a reject that has succeeded.
 func (l *shareLog) checkConfirmed(a *shareAttempt, applied raftid.Index) error {
-	r := a.under.record(a.offset)
+	r := a.record
 	ended := r.failed
 	if ended == 0 {
 		ended = r.finished
@@ -246,8 +321,9 @@ func (l *shareLog) checkLetters(letters share.DeadLetters, applied raftid.Index)
 	causes := map[uint64]share.Outcome{statusRejected: share.Rejected, statusExhausted: share.Exhausted}
 	for _, f := range letters.Records {
 		for at := f.First; at < f.Next; at++ {
-			r := o.record(at)
-			if r == nil || r.failed == 0 || r.failed > applied || causes[r.cause] != f.Cause || len(r.delivered) != int(f.Count) {
+			r := o.recordAfter(at, applied)
+			committed := r != nil && r.failed != 0 && r.failed <= applied && causes[r.cause] == f.Cause && len(r.delivered) == int(f.Count)
+			if !committed || f.Holds != (r.key != share.NoKey) || uint64(f.Retries) != r.retries {
 				return fmt.Errorf("dead letters %+v of %s, but offset %d has no such committed failure: %+v", f, letters.Group, at, r)
 			}
 		}
@@ -260,8 +336,9 @@ func (l *shareLog) commitLetters(letters share.DeadLetters, below batch.Offset) 
 	o := l.byID[letters.ID]
 	for _, f := range letters.Records {
 		for at := f.First; at < min(f.Next, below); at++ {
-			l.world.countIf(shareLettersRepeated, o.hasDeadLetter[at])
-			o.hasDeadLetter[at] = true
+			failure := share.Head{Offset: at, Retries: f.Retries}
+			l.world.countIf(shareLettersRepeated, o.hasDeadLetter[failure])
+			o.hasDeadLetter[failure] = true
 		}
 	}
 }

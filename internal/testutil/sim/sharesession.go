@@ -256,18 +256,32 @@ func (r *shareRequest) fetchAgain() {
 	}
 }
 
-// read reads a turn, and finds the offsets that have records.
+// read reads a turn, and finds the offsets that have records and, if it is asked to, their keys.
 func (r *shareRequest) read(o sharequeue.Offer) sharequeue.Acquisition {
 	s, w, m := r.session, r.session.member.world, r.session.replica
-	a := sharequeue.Acquisition{Session: s.Session, MaxRecords: r.fetch.MaxRecords, Exact: r.exact, LastAttempt: o.LastAttempt}
+	a := sharequeue.Acquisition{Session: s.Session, Secret: o.Secret, MaxRecords: r.fetch.MaxRecords, Exact: r.exact, LastAttempt: o.LastAttempt}
 	if m.closed || m.partition.Status().HighWatermark > m.spec.ledger.high { // only a corrupt replica has had these entries
 		return a
 	}
 
-	from := o.Turn[0].First
-	bytes, err := m.partition.Shares().TurnBytes(o.Turn[0], 256<<w.rng.IntN(6))
+	// A read may end with its range or with its last batch, and its response may be full after any range.
+	wholeBatches := w.chance(500)
+	var end batch.Offset
+	for _, wanted := range o.Turn {
+		wanted.First = max(wanted.First, end)
+		if wanted.Len() > 0 && (len(a.Read) == 0 || !w.chance(50)) {
+			end = r.readRange(o, wanted, wholeBatches, &a)
+		}
+	}
+	return a
+}
+
+// readRange adds the first offsets of a range to an Acquisition, and returns their end.
+func (r *shareRequest) readRange(o sharequeue.Offer, wanted share.Range, wholeBatches bool, a *sharequeue.Acquisition) batch.Offset {
+	w, m, from := r.session.member.world, r.session.replica, wanted.First
+	bytes, err := m.partition.Shares().TurnBytes(wanted, 256<<w.rng.IntN(6))
 	if m.checkReadError(from, err); err != nil {
-		return a
+		return from
 	}
 
 	consume := w.consumeBatches
@@ -280,16 +294,29 @@ func (r *shareRequest) read(o sharequeue.Offer) sharequeue.Acquisition {
 
 	// The ranges are as long as batches, but the leader cannot tell that they end elsewhere.
 	k := m.spec.ledger.keyed
-	a.Read = share.Ranges{{First: from, Next: consume(m, from, bytes, func(at batch.Offset) {
-		switch last := len(a.Records) - 1; {
-		case m.spec.ledger.decoded && k.hidden(at) && k.records[at].part.marker == at:
-		case last >= 0 && a.Records[last].Next == at && at%maxRecords != 0:
+	next := consume(m, from, bytes, func(at batch.Offset) {
+		isMarker := m.spec.ledger.decoded && k.hidden(at) && k.records[at].part.marker == at
+		if isMarker || at >= wanted.Next && !wholeBatches {
+			return
+		}
+
+		if last := len(a.Records) - 1; at > from && last >= 0 && a.Records[last].Next == at && at%maxRecords != 0 {
 			a.Records[last].Next++
-		default:
+		} else {
 			a.Records = append(a.Records, share.Range{First: at, Next: at + 1})
 		}
-	})}}
-	return a
+		if o.Secret.Exists() {
+			a.Keys = append(a.Keys, w.keyHash(o.Secret, at))
+		}
+	})
+
+	if !wholeBatches {
+		next = min(next, wanted.Next)
+	}
+	if next > from {
+		a.Read = append(a.Read, share.Range{First: from, Next: next})
+	}
+	return next
 }
 
 // consumeBatches is consumeKeyed for a partition without gaps.
@@ -307,10 +334,20 @@ func (r *shareRequest) acquire(a sharequeue.Acquisition) {
 		return
 	}
 
+	q := s.member.queue
+	o := m.spec.ledger.shares.groups[q.name]
+	w.countIf(shareScansOutdated, a.Secret.Exists() && o != nil && o.order != nil && o.order.secret != a.Secret)
+	if w.swarm.PauseShares > 0 && w.fault(10) { // before the locks are taken, or during their commit
+		w.after(w.between(0, w.swarm.Flush), func() { w.pauseShares(q) })
+	}
+
 	completed := s.submitted()
 	a.Done = func(acquired []share.Acquired, err error) bool {
 		w.trace.add(w.now, "g%d: session %d has read %v, and acquires %v: %v", m.spec.group, s.ID, a.Read, acquired, err)
 		completed(len(acquired) > 0)
+		if w.countIf(sharePausesMet, w.paused(q)); len(acquired) > 0 && w.paused(q) {
+			w.fail("group %d: session %d gets %v while %s is paused", m.spec.group, s.ID, acquired, q.name)
+		}
 
 		// The request may have run out of time meanwhile.
 		sends := len(acquired) > 0 && !w.fault(30)

@@ -230,6 +230,19 @@ const (
 	shareLettersRepeated   = "share groups: dead letters written again"
 	shareLettersWaived     = "share groups: failed records finished after their topic was removed"
 	sharesInstalled        = "share groups: snapshots installed"
+	shareLimitsPassed      = "share groups: records started beyond as many unfinished ones as locks"
+	shareDelaysInherited   = "share groups: new leaders that found a delay over"
+	sharePausesMet         = "share groups: acquisitions that ended during a pause"
+
+	shareRescans          = "ordered groups: heads finished without a hint"
+	shareScansOutdated    = "ordered groups: scans that arrived after a reset"
+	shareKeysHeld         = "ordered groups: keys held"
+	shareHeadsRetried     = "ordered groups: held keys retried"
+	shareHeadsSkipped     = "ordered groups: held keys skipped"
+	shareResolutionsVoid  = "ordered groups: retries and skips that came too late"
+	shareHeadsGone        = "ordered groups: delivered heads deleted or compacted"
+	shareOrdersBegunLater = "ordered groups: orders begun after other records"
+	shareOrdersEnded      = "ordered groups: orders ended"
 )
 
 func shareOutcome(o share.Outcome) string { return "share groups: records " + o.String() }
@@ -240,7 +253,9 @@ var shareSituations = []string{
 	shareLastAttempts, shareRenewals, shareLocksMuted, shareLocksLost, shareLimitsReached, shareFetchesHeldBack,
 	shareAcksRejected, shareStaleRequests, shareDuplicatesSkipped, shareAbortedSkipped, shareCompactedSkipped,
 	shareResetsUnfinished, shareGroupsRemoved, shareRepliesOutdated, shareLettersRepeated, sharesInstalled,
-	shareDeliveriesUnsent, shareGroupsResumed,
+	shareDeliveriesUnsent, shareGroupsResumed, shareLimitsPassed, shareDelaysInherited, sharePausesMet,
+	shareRescans, shareScansOutdated, shareKeysHeld, shareHeadsRetried, shareHeadsSkipped, shareResolutionsVoid, shareHeadsGone,
+	shareOrdersBegunLater, shareOrdersEnded,
 }
 
 // Sometimes names the Result.Counts that must not be 0 over 200 or more seeds and 30 with share

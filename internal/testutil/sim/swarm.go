@@ -132,6 +132,13 @@ type Swarm struct {
 	// Mean times between resets and deletions of a start offset, outages of the coordinator or the
 	// dead-letter topic, and periods in which a node's metadata is stale.
 	ResetOffsets, DeleteOffsets, ShareOutage, Stale time.Duration
+	// ShareStoresDelays stands for cluster version 6, without which no group is ordered or paused.
+	ShareStoresDelays bool
+	ShareKeys         uint64 // the number of record keys that ordered groups see
+	// The sizes of a node's sharequeue.Budget.
+	ShareHintBytes, ShareUnfinishedBytes int64
+	// Mean times between changes of share.order, pauses, and an operator's visits to held keys.
+	SwitchOrder, PauseShares, AttendHolds time.Duration
 }
 
 // draw draws a Swarm. The seed itself says whether its replicas move, whether its partitions are
@@ -382,6 +389,8 @@ func (s *Swarm) String() string {
 	}
 	if len(s.ShareGroups) > 0 {
 		text += fmt.Sprintf(", share groups %+v of %d members, share faults %d", s.ShareGroups, s.ShareMembers, s.ShareFaults)
+		text += fmt.Sprintf(", stored delays %t, %d ordered keys, budgets of %d and %d bytes",
+			s.ShareStoresDelays, s.ShareKeys, s.ShareHintBytes, s.ShareUnfinishedBytes)
 	}
 	if s.ShareCrowded {
 		text += ", one share group in a partition at a time"
@@ -412,6 +421,7 @@ func (s *Swarm) kinds() []kind {
 		{"rescope", &s.Rescope}, {"letters", &s.ConflictsOutage},
 		{"failover", &s.Failover}, {"forget", &s.Forget}, {"withhold", &s.Withhold}, {"zombie", &s.Zombie}, {"abandon", &s.Abandon},
 		{"resetoffsets", &s.ResetOffsets}, {"deleteoffsets", &s.DeleteOffsets}, {"shareoutage", &s.ShareOutage}, {"stale", &s.Stale},
+		{"switchorder", &s.SwitchOrder}, {"pauseshares", &s.PauseShares}, {"holds", &s.AttendHolds},
 	}
 }
 
