@@ -38,6 +38,7 @@ type queuePolicy struct {
 	backoff, backoffMax time.Duration
 	// slowWorkers means that the group has no others. They see all deliveries and say what they tried.
 	slowWorkers bool
+	ordered     bool // share.order=key
 }
 
 func (p queuePolicy) delayAfter(attempts int) time.Duration {
@@ -70,7 +71,10 @@ func (m *member) disturbedSince(from time.Duration) (disturbed bool) {
 func (q queueHistory) checkBackoff(o *op) {
 	for _, earlier := range q.byOffset[o.offset] {
 		returns := earlier.kind == shareDelivery || earlier.ack == share.Release
-		if q.policy.backoff == 0 || !returns || !earlier.ok() || earlier.count >= o.count || earlier.start >= o.end || q.startsAnew(earlier, o) {
+		if q.policy.backoff == 0 || !returns || !earlier.ok() || earlier.count >= o.count || earlier.start >= o.end {
+			continue
+		}
+		if q.startsAnew(earlier, o) || q.retried(earlier, o) {
 			continue
 		}
 

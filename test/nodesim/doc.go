@@ -20,7 +20,8 @@
 //
 // In a share drill, each topic of the feature also has a share group with a dead-letter topic. Every
 // record must be accepted or have a dead letter, and may return only after an operator's command.
-// With slow workers, a record may be given up only if a worker has failed its last attempt.
+// With slow workers, a record may be given up only if a worker has failed its last attempt. In an
+// ordered queue, a record is delivered only after its key's previous one was accepted or skipped.
 //
 // A takeover has two clusters, a source and its standby, and an episode on either. It ends with a
 // promotion and a resend. Every acknowledged payment must then be stored once, and be processed by a

@@ -79,6 +79,7 @@ type script struct {
 	failover  *failover // ends a drill with mirrors; nil: a random one
 	// shareGroups gives each topic with applications a share group, apart from stableTopic.
 	shareGroups bool
+	ordered     bool // the share groups have share.order=key
 	// takeover, if not nil, replaces all other fields.
 	takeover *takeoverScript
 }
@@ -143,6 +144,7 @@ type drill struct {
 	// deadLetters is nil unless the drill has share groups, and queued has the topics with one.
 	deadLetters *drillTopic
 	queued      []*drillTopic
+	ordered     bool     // see script
 	clients     *probes  // nil while they are stopped
 	committer   *session // of the client that commits offsets
 	// commitsInDoubt is set by a command that may have lost or moved committed offsets.
@@ -218,6 +220,7 @@ func playDrill(t *testing.T, run string, seed uint64, sc script) (counts map[str
 	counts = s.finish(t, run)
 	maps.Copy(counts, s.counts)
 	idle := counts[recordsVerified] == 0 || counts[sc.feature.topicsChecked()] == 0 || sc.shareGroups && counts[succeeded(shareAck)] == 0
+	idle = idle || sc.ordered && sc.feature.configs["cleanup.policy"] == "" && counts[ordersVerified] == 0
 	if idle && !t.Failed() {
 		t.Errorf("%s verified nothing: %v", run, counts)
 	}
@@ -232,6 +235,7 @@ func newDrill(seed uint64, sc script) *drill {
 	s.history.policies = map[string]queuePolicy{}
 	s.committer = s.newSession(s.d.fork(), busyGroups[0], stableTopic)
 	s.overrides, s.operated, s.settings = sc.settings, true, keepAll
+	s.ordered = sc.ordered
 	if s.diskBytes = sc.diskBytes; s.diskBytes > 0 {
 		s.freeUnit *= limitedFreeUnits
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // writer is an idempotent producer for one partition. All its records are backdated by oldAge,
-// and have their own key unless key is set.
+// and have the key of drillTopic.keyOf unless key is set.
 type writer struct {
 	*drillTopic
 	partition int32
@@ -53,7 +53,7 @@ func (w *writer) attempt() *op {
 			key: w.key, tombstone: w.tombstone, padding: cmp.Or(w.padding, usualPadding(w.value)),
 		}
 		if r.key == "" {
-			r.key = fmt.Sprint(r.value)
+			r.key = w.keyOf(r.value)
 		}
 		o := w.produceVia(via, to, w.topic, w.partition, r)
 		if o.ok() {
@@ -113,6 +113,13 @@ func (s *drill) startClients() {
 	for _, w := range s.workers() {
 		s.clients.repeat(s.d, 500*time.Millisecond, func(d rng) bool {
 			w.step(d)
+			return true
+		})
+	}
+
+	for _, t := range filter(s.topics, func(t *drillTopic) bool { return t.queue != nil && t.queue.ordered }) {
+		s.clients.repeat(s.d, 2*time.Second, func(d rng) bool {
+			s.resolveHolds(d, t)
 			return true
 		})
 	}

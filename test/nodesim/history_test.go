@@ -57,6 +57,9 @@ const (
 	shareDelivery kind = "share delivery"
 	shareAck      kind = "share acknowledgment"
 	shareReset    kind = "share reset"
+	// An operator's request for a held key. One that has changed nothing is not in the history.
+	shareRetry kind = "share retry"
+	shareSkip  kind = "share skip"
 	// shareDrained is a read like fetch, once the group has finished all below highWatermark.
 	shareDrained kind = "share drain"
 	// The checker ignores these kinds, which explain a failure to its reader.
@@ -303,6 +306,8 @@ func (o *op) String() string {
 		}
 	case shareReset:
 		request = fmt.Sprintf("/%d to offset %d", o.partition, o.offset)
+	case shareRetry, shareSkip:
+		request = fmt.Sprintf("/%d offset %d", o.partition, o.offset)
 	case shareDrained:
 		request = fmt.Sprintf("/%d up to offset %d", o.partition, o.highWatermark)
 		response = fmt.Sprint("dead letters ", o.letters)

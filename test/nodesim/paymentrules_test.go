@@ -87,14 +87,16 @@ func (c paymentCheck) check(counts map[string]int) finding {
 }
 
 // checkRepeats requires that a planned promotion delivers no record whose accept or reject the source
-// has confirmed.
+// has confirmed, or that an operator has skipped there. Only an operator's retry brings a rejected one back.
 func (c paymentCheck) checkRepeats(counts map[string]int) finding {
 	if !c.planned {
 		return finding{}
 	}
 
+	retries := ofKind(slices.Concat(c.source.ops, c.standby.ops), shareRetry)
 	finishes := func(o *op) bool {
-		return o.kind == shareAck && o.ok() && (o.ack == share.Accept || o.ack == share.Reject)
+		retried := slices.ContainsFunc(retries, func(r *op) bool { return r.topic == o.topic && r.partition == o.partition && r.offset == o.offset })
+		return o.ok() && (o.ack == share.Accept || o.ack == share.Reject && !retried || o.kind == shareSkip)
 	}
 	deliveries := filter(c.standby.ops, func(o *op) bool { return o.kind == shareDelivery && o.topic == c.topic })
 	for _, done := range filter(c.source.ops, func(o *op) bool { return finishes(o) && o.topic == c.topic && o.start >= c.lastStretch }) {

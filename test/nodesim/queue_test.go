@@ -30,6 +30,9 @@ type queue struct {
 	rejectsAll bool
 	// advised has, by partition, the offset to which a recovery command has said to reset the group.
 	advised map[int32]int64
+	// kept, unless nil, is the offset in partition 0 whose hold the operator does not resolve. It is set
+	// while no client runs.
+	kept *int64
 }
 
 func (s *drill) createDeadLetterTopic() {
@@ -65,7 +68,7 @@ func (s *drill) addQueue(t *drillTopic) {
 		"errors.deadletterqueue.copy.record.enable": "true",
 	})
 
-	policy := queuePolicy{attempts: 3, lockDuration: 2 * time.Second}
+	policy := queuePolicy{attempts: 3, lockDuration: 2 * time.Second, ordered: s.ordered}
 	if s.d.chance(60) {
 		policy.backoff, policy.backoffMax = pick(s.d, 300*time.Millisecond, time.Second), pick(s.d, 1500*time.Millisecond, time.Minute)
 	}
@@ -83,6 +86,9 @@ func (s *drill) setPolicy(t *drillTopic, policy queuePolicy) {
 		"share.retry.backoff.ms":        fmt.Sprint(millis(policy.backoff)),
 		"share.retry.backoff.max.ms":    fmt.Sprint(max(millis(policy.backoffMax), 1)),
 	})
+	if policy.ordered {
+		s.alterResource(kmsg.ConfigResourceTypeGroupConfig, t.queue.group, map[string]string{"share.order": "key"})
+	}
 }
 
 // doubtOffsets notes a command that may have lost or moved committed offsets and delivery state.
@@ -177,6 +183,9 @@ func (s *drill) workUntilDrained(t *drillTopic, snapshot []*op) bool {
 	return s.insist(q.group+" finishes its records", func() error {
 		for range 20 {
 			q.foreground.step(d)
+		}
+		if q.ordered {
+			s.resolveHolds(d, t)
 		}
 		return t.checkDrained(snapshot)
 	})

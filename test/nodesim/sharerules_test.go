@@ -4,6 +4,7 @@ package nodesim
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -40,9 +41,9 @@ type deadLetter struct {
 // queueHistory is the requests for one partition that has a share group, in the order of their end.
 type queueHistory struct {
 	*checker
-	policy   queuePolicy
-	resets   []*op
-	byOffset map[int64][]*op // deliveries and acknowledgments
+	policy              queuePolicy
+	resets, resolutions []*op
+	byOffset            map[int64][]*op // deliveries and acknowledgments
 	// sends has the produce requests by value, and byKey by record key.
 	sends map[int64][]*op
 	byKey map[string][]*op
@@ -52,19 +53,24 @@ func ofKind(ops []*op, kinds ...kind) []*op {
 	return filter(ops, func(o *op) bool { return slices.Contains(kinds, o.kind) })
 }
 
+func (c *checker) newQueueHistory(ops []*op) queueHistory {
+	sends := ofKind(ops, produce)
+	return queueHistory{
+		checker:     c,
+		policy:      c.policies[ops[0].topic],
+		resets:      ofKind(ops, shareReset),
+		resolutions: ofKind(ops, shareRetry, shareSkip),
+		byOffset:    groupBy(ofKind(ops, shareDelivery, shareAck), func(o *op) int64 { return o.offset }),
+		sends:       groupBy(sends, func(o *op) int64 { return o.value }),
+		byKey:       groupBy(sends, func(o *op) string { return o.key }),
+	}
+}
+
 // checkQueue checks the share group of one partition.
 func (c *checker) checkQueue(ops []*op) {
-	sends, used := ofKind(ops, produce), ofKind(ops, shareDelivery, shareAck)
-	q := queueHistory{
-		checker:  c,
-		policy:   c.policies[ops[0].topic],
-		resets:   ofKind(ops, shareReset),
-		byOffset: groupBy(used, func(o *op) int64 { return o.offset }),
-		sends:    groupBy(sends, func(o *op) int64 { return o.value }),
-		byKey:    groupBy(sends, func(o *op) string { return o.key }),
-	}
+	q := c.newQueueHistory(ops)
 
-	for _, o := range filter(used, (*op).ok) {
+	for _, o := range filter(ofKind(ops, shareDelivery, shareAck), (*op).ok) {
 		for _, earlier := range q.byOffset[o.offset] {
 			if earlier == o {
 				break
@@ -81,6 +87,9 @@ func (c *checker) checkQueue(ops []*op) {
 	}
 	for _, read := range ofKind(ops, shareDrained) {
 		q.checkDrained(read)
+		if q.policy.ordered {
+			q.checkOrder(read)
+		}
 	}
 }
 
@@ -96,9 +105,14 @@ func (q queueHistory) startsAnew(a, b *op) bool {
 	return wasReset || q.rewound(from, b.end)
 }
 
+// retried reports whether an operator may have given a record new attempts between two of its requests.
+func (q queueHistory) retried(a, b *op) bool {
+	return a.ack != share.Accept && q.mayBeResolved(shareRetry, a.offset, min(a.start, b.start), b.end)
+}
+
 // checkPair checks two requests for one offset. b has succeeded, and a has not ended after it.
 func (q queueHistory) checkPair(a, b *op) {
-	if !a.ok() || q.startsAnew(a, b) {
+	if !a.ok() || q.startsAnew(a, b) || q.retried(a, b) {
 		return
 	}
 
@@ -132,6 +146,7 @@ func (q queueHistory) checkDelivery(o *op) {
 }
 
 // checkDrained checks that each record that the group has finished was accepted or has a dead letter.
+// In an ordered queue, an operator must then also have skipped it.
 func (q queueHistory) checkDrained(read *op) {
 	lettersOf := groupBy(read.letters, func(l deadLetter) int64 { return l.offset })
 	for _, copies := range groupBy(read.letters, func(l deadLetter) string { return l.id }) {
@@ -151,21 +166,26 @@ func (q queueHistory) checkDrained(read *op) {
 	}
 
 	for _, seen := range filter(read.sightings(), func(s sighting) bool { return s.offset < read.highWatermark }) {
-		acks := filter(q.byOffset[seen.offset], func(o *op) bool { return o.kind == shareAck && o.value == seen.value })
-		accepted := slices.ContainsFunc(acks, func(o *op) bool {
-			return o.ack == share.Accept && o.code != kerr.InvalidRecordState.Code && since <= o.start && o.start <= read.end
-		})
 		hasDeadLetter := slices.ContainsFunc(lettersOf[seen.offset], func(l deadLetter) bool { return l.value == seen.value || l.value == noRecord })
 
 		switch {
-		case accepted:
+		case q.mayBeAccepted(seen, since, read.end):
 			q.counts[acceptsVerified]++
-		case hasDeadLetter:
+		case hasDeadLetter && !q.policy.ordered:
 			q.counts[lettersVerified]++
+		case hasDeadLetter && q.mayBeResolved(shareSkip, seen.offset, since, read.end):
+			q.counts[skipsVerified]++
 		case !q.mayBeSkipped(seen):
 			q.report(recordSkipped, slices.Concat(q.sends[seen.value], q.byOffset[seen.offset], []*op{read})...)
 		}
 	}
+}
+
+// mayBeAccepted reports whether an accept of a record that may have succeeded began in a period.
+func (q queueHistory) mayBeAccepted(seen sighting, from, until time.Duration) bool {
+	return slices.ContainsFunc(q.byOffset[seen.offset], func(o *op) bool {
+		return o.ack == share.Accept && o.value == seen.value && o.code != kerr.InvalidRecordState.Code && from <= o.start && o.start <= until
+	})
 }
 
 // mayBeSkipped reports whether a record needs neither an accept nor a dead letter.
@@ -182,6 +202,7 @@ func (q queueHistory) mayBeSkipped(seen sighting) bool {
 
 	// Another replica may have compacted it.
 	replaced := sent.tombstone || slices.ContainsFunc(q.byKey[sent.key], func(o *op) bool { return o.value != seen.value || o.ok() && o.offset > seen.offset })
+	replaced = replaced && !strings.HasPrefix(sent.key, customerPrefix)
 
 	// A backup brings back records that the operator had given up, and a plan may give up dead letters.
 	// Any earlier record may have had one, because delayed fetches use up attempts unseen.

@@ -45,6 +45,8 @@ type cutover struct {
 	expire bool
 	// forgetful leaves producers running during a planned promotion, and interrupted kills its first run.
 	forgetful, interrupted bool
+	// ordered gives the share groups share.order=key, and each a held key before the promotion.
+	ordered bool
 }
 
 var cutovers = []cutover{
@@ -68,7 +70,7 @@ var (
 // Each way to move the application keeps every payment.
 func TestTakeoverCutovers(t *testing.T) {
 	t.Parallel()
-	for _, c := range cutovers {
+	for _, c := range slices.Concat(cutovers, orderedCutovers) {
 		t.Run(c.name, func(t *testing.T) {
 			runDrills(t, func(uint64) script {
 				return script{takeover: &takeoverScript{standby: noEpisode, source: noEpisode, cutover: c}}
@@ -165,6 +167,7 @@ func startTakeover(seed uint64, sc takeoverScript) *takeover {
 	s := newDrill(seed^otherCluster, shareScript(mirroredPayments, sc.standby))
 	k := &takeover{source: source, standby: s}
 	source.takeover, s.takeover = k, k
+	source.ordered = sc.ordered
 
 	s.startAll(s.members...)
 	source.startNodes()
@@ -327,6 +330,10 @@ func (k *takeover) beginLastStretch(c cutover) (retention time.Duration) {
 		// A group has no offsets in a topic that it has never worked on.
 		s.write(t, 1, 0)
 		s.workUntilDrained(t, t.takeSnapshot(t.partitions()))
+		if c.ordered {
+			s.blockKey(t)
+			s.awaitHold(t)
+		}
 
 		// With this default, a share group whose offsets are missing skips its backlog.
 		s.alterResource(kmsg.ConfigResourceTypeGroupConfig, t.queue.group, map[string]string{"share.auto.offset.reset": "latest"})
@@ -432,6 +439,10 @@ func (k *takeover) promote(how mirror.Promotion, mayRefuse bool) (report mirror.
 // finishWork resends the recent payments, runs both groups to the end, and applies the rules.
 func (k *takeover) finishWork(report mirror.Report, planned bool) {
 	s := k.standby
+	forcedAt := s.now()
+	if planned {
+		forcedAt = never
+	}
 	s.standby.stopCopiers()
 	s.serial.Add(k.source.serial.Load()) // new payments need new keys
 	pause(2 * time.Second)               // retention runs
@@ -443,13 +454,20 @@ func (k *takeover) finishWork(report mirror.Report, planned bool) {
 	for _, original := range k.originals {
 		t := k.mirrorOf(original)
 		t.bookings = bookings
-		t.queue = &queue{group: original.queue.group, queuePolicy: original.queue.queuePolicy}
+		t.queue = &queue{group: original.queue.group, queuePolicy: original.queue.queuePolicy, kept: original.queue.kept}
 		t.queue.foreground = &worker{drillTopic: t, session: s.newSession(s.d.fork(), t.topic.name+"-drainer", t.topic.name)}
 
 		resent := s.resendSince(t, s.completeUntil(t)-margin)
 		s.counts["takeover: payments resent"] += len(resent)
+		if t.queue.ordered && s.awaitHold(t) && planned {
+			s.violate(holdChanged, "after a planned promotion, offset %d is delivered again", *t.queue.kept)
+		}
+		t.queue.kept = nil
 		if !s.process(t) {
 			return
+		}
+		if t.queue.ordered {
+			k.checkOrderAcross(t, forcedAt)
 		}
 
 		c := paymentCheck{

@@ -134,7 +134,7 @@ func (p *transactor) writeRecord(t *transaction, partition int32) bool {
 	value := p.serial.Add(1)
 	r := record{
 		producer: p.producer, epoch: p.epoch, sequence: p.sequences[partition],
-		value: value, key: fmt.Sprint(value), timestamp: -oldAge,
+		value: value, key: p.keyOf(value), timestamp: -oldAge,
 		transactionalID: p.name, transaction: t, version: p.version(11, 12),
 	}
 	p.sequences[partition]++

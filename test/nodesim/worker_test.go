@@ -86,8 +86,12 @@ func (w *worker) exit(d rng) {
 	w.member = nil
 }
 
-// decide acknowledges a session's deliveries. Some records are never accepted, and so need a dead
-// letter whatever an operator has done.
+// The records with these values are never accepted, and so need a dead letter whatever an operator has
+// done.
+func isRejected(value int64) bool { return value%11 == 0 }
+func isReleased(value int64) bool { return value%17 == 0 }
+
+// decide acknowledges a session's deliveries.
 func (w *worker) decide(d rng, s *shareSession) ackSet {
 	acks := ackSet{}
 	for _, partition := range slices.Sorted(maps.Keys(s.held)) {
@@ -101,9 +105,9 @@ func (w *worker) decide(d rng, s *shareSession) ackSet {
 			case w.acceptsAll:
 			case d.chance(3): // the lock expires
 				continue
-			case got.value%11 == 0, w.queue.rejectsAll:
+			case isRejected(got.value), w.queue.rejectsAll:
 				as = share.Reject
-			case got.value%17 == 0, d.chance(10):
+			case isReleased(got.value), d.chance(10):
 				as = share.Release
 			}
 			acks[partition] = append(acks[partition], w.member.newAck(got, as))
