@@ -17,8 +17,8 @@
 // git history, an open file limit of 20,000 and 20 GiB of disk.
 //
 // A first argument selects a suite of other rows: loads, cluster, follower, idle, startup, tls,
-// keys, scope, outbox, compaction, transactions, search, clients, maintenance or release. A suite
-// prints its results and saves nothing. It has further flags, which -h lists.
+// keys, scope, outbox, compaction, transactions, queues, search, clients, maintenance or release. A
+// suite prints its results and saves nothing. It has further flags, which -h lists.
 //
 //	go run ./test/bench/compare keys --only held --keys 1000000 --check
 package main
@@ -78,6 +78,7 @@ var suites = map[string]suite{
 	"transactions": {transactionsRows, 5, 400 * time.Millisecond},
 	"release":      {releaseRows, 3, 2 * time.Second},
 	"maintenance":  {func(*flag.FlagSet) []row { return maintenanceRows("") }, 1, 4 * time.Second},
+	"queues":       {func(*flag.FlagSet) []row { return queueRows() }, 3, 4 * time.Second},
 	"search":       {searchRows, 3, 5 * time.Second},
 	"clients":      {clientsRows, 3, time.Second},
 }

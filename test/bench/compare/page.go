@@ -24,8 +24,8 @@ var pages = map[string]map[string]func(results) string{
 	},
 	designPage: {
 		"costs": costTable, "references": referenceTable, "three-nodes": threeNodeTable,
-		"delays": delayTable, "scope-latency": scopeLatencyTable, "mirrors": mirrorTable, "shares": shareTable, "outbox": outboxTable,
-		"maintenance": otherMaintenanceTable, "maintenance-details": maintenanceDetails,
+		"delays": delayTable, "scope-latency": scopeLatencyTable, "mirrors": mirrorTable, "shares": shareTable, "queues": queueTable,
+		"outbox": outboxTable, "maintenance": otherMaintenanceTable, "maintenance-details": maintenanceDetails,
 		"resources": resourceTable, "paths": pathTable, "scaling": scalingTable, "runs": runList,
 	},
 }

@@ -23,7 +23,7 @@ type row struct {
 	targets []target
 	points  []int // of a row of the section scaling
 	// published lists the measures that the page shows for a row of the sections paths, delays,
-	// scopes and shares.
+	// scopes, shares and queues.
 	published []string
 }
 
@@ -47,6 +47,7 @@ const (
 	scopes
 	mirrors
 	shares
+	queues
 	outboxes
 	maintenance
 	resources
@@ -57,8 +58,8 @@ const (
 // rows returns the rows of the pages in the order in which they run. Those against Kafka are
 // adjacent, because they share its warm-up.
 func rows() []row {
-	return slices.Concat(publishedLoads.rows(), ownRows(), publishedScopes.rows(), mirrorRows(), shareRows(), publishedOutbox.rows(),
-		maintenanceRows(maintenancePrefix))
+	return slices.Concat(publishedLoads.rows(), ownRows(), publishedScopes.rows(), mirrorRows(), shareRows(), queueRows(),
+		publishedOutbox.rows(), maintenanceRows(maintenancePrefix))
 }
 
 // ownRows returns the rows of the pages that need no Kafka.

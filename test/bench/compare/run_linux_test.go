@@ -29,6 +29,7 @@ func TestSuitesRun(t *testing.T) {
 		"maintenance --only control-disk-512,large-quota,bulk,replay,replay-quota,backup,restore,rebuild --size 4": 18,
 		"startup --producers 500 --producer-partitions 3 --log-mib 8 --log-partitions 2":                           3,
 		"transactions --only one": 5,
+		"queues --only ordered-held,ordered-bytes,unordered-500 --baseline " + binary:                      5,
 		"loads --only one-live,one-behind,tls-bulk --age 0s --size 2 --warm-memory 2 --baseline " + binary: 9,
 	} {
 		dir := t.TempDir()

@@ -15,6 +15,9 @@ type groupKind string
 const (
 	shareGroup    groupKind = "share group"
 	consumerGroup groupKind = "consumer group"
+	// The rows of queues call a share group by its share.order.
+	orderedQueue   groupKind = "ordered queue"
+	unorderedQueue groupKind = "unordered queue"
 )
 
 // on returns the subject of the kind on a broker.

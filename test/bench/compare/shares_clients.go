@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -22,13 +23,25 @@ import (
 
 // This file has the members of groups for the rows of share groups. They send raw requests, one at a
 // time, so that both kinds of group fetch the same number of records and prefetch none. They decode
-// the records as franz-go does. All use partition 0 on a cluster of one node.
+// the records as franz-go does. All use a cluster of one node, and partition 0 unless they are given
+// others.
 
 // groupMember reads a partition from its beginning.
 type groupMember interface {
 	// poll finishes the records of the previous call, and waits up to wait for more.
 	poll(wait time.Duration) ([]*kgo.Record, error)
+	received() traffic
 	Close() error
+}
+
+// traffic counts the records that a member has received, and the bytes of their batches.
+type traffic struct{ records, batchBytes int }
+
+func (t *traffic) received() traffic { return *t }
+
+func (t *traffic) count(records []*kgo.Record, batches []byte) {
+	t.records += len(records)
+	t.batchBytes += len(batches)
 }
 
 // fetchSize limits a fetch: that of a share group by records, and that of a consumer group by bytes.
@@ -55,7 +68,7 @@ func (e endpoint) newMembers(ctx context.Context, kind groupKind, topic rawclien
 			continue
 		}
 
-		m := &shareMember{Client: conn, group: group, id: newMemberID(), topic: topic, maxRecords: size.records}
+		m := &shareMember{Client: conn, group: group, id: newMemberID(), topic: topic, partitions: 1, maxRecords: size.records}
 		members = append(members, m)
 		if err := m.join(ctx, i == 0); err != nil {
 			return members, err
@@ -87,13 +100,17 @@ func (e endpoint) newGroup(ctx context.Context, kind groupKind) (string, error) 
 	}
 	defer func() { _ = conn.Close() }()
 
-	if kind == shareGroup {
+	if kind != consumerGroup {
+		configs := []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: new("earliest")}}
+		if kind == orderedQueue {
+			configs = append(configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: "share.order", Value: new("key")})
+		}
+
 		resp, err := rawclient.Roundtrip[*kmsg.IncrementalAlterConfigsResponse](conn, &kmsg.IncrementalAlterConfigsRequest{
 			Version: 1,
-			Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-				ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group,
-				Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: new("earliest")}},
-			}},
+			Resources: []kmsg.IncrementalAlterConfigsRequestResource{
+				{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group, Configs: configs},
+			},
 		})
 		if err == nil {
 			err = kerr.ErrorForCode(resp.Resources[0].ErrorCode)
@@ -120,20 +137,26 @@ func unlessRetriable(code int16) error {
 var decompressor = kgo.DefaultDecompressor()
 
 // decodeRecords returns the records from an offset on.
-func decodeRecords(batches []byte, from int64) ([]*kgo.Record, error) {
-	p, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: from},
-		&kmsg.FetchResponseTopicPartition{RecordBatches: batches}, decompressor, nil)
+func decodeRecords(partition int32, batches []byte, from int64) ([]*kgo.Record, error) {
+	p, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Partition: partition, Offset: from},
+		&kmsg.FetchResponseTopicPartition{Partition: partition, RecordBatches: batches}, decompressor, nil)
 	return p.Records, p.Err
 }
 
 // shareMember accepts the records of each fetch with the next one.
 type shareMember struct {
 	*rawclient.Client
+	traffic
 	group, id  string
 	topic      rawclient.Topic
+	partitions int32
 	maxRecords int32
-	epoch      int32 // of the share session
-	accepts    []kmsg.ShareFetchRequestTopicPartitionAcknowledgementBatch
+	// rejectsFirst makes it reject offset 0 of partition 0, if that comes without the next offset.
+	rejectsFirst bool
+
+	epoch int32 // of the share session
+	// named has the partitions of the next request, with their acknowledgments.
+	named []kmsg.ShareFetchRequestTopicPartition
 }
 
 // join joins the group, and can wait until the cluster has prepared the topic for it. There are no
@@ -156,13 +179,17 @@ func (m *shareMember) join(ctx context.Context, awaitAssignment bool) error {
 
 func (m *shareMember) poll(wait time.Duration) (records []*kgo.Record, err error) {
 	const recordLimit = 1
+	if m.epoch == 0 {
+		for partition := range m.partitions {
+			m.named = append(m.named, kmsg.ShareFetchRequestTopicPartition{Partition: partition})
+		}
+	}
+
 	resp, err := rawclient.Roundtrip[*kmsg.ShareFetchResponse](m.Client, &kmsg.ShareFetchRequest{
 		Version: 2, GroupID: &m.group, MemberID: &m.id, ShareSessionEpoch: m.epoch,
 		MaxWaitMillis: int32(wait.Milliseconds()), MinBytes: 1, MaxBytes: 50 * mib,
 		MaxRecords: m.maxRecords, BatchSize: m.maxRecords, ShareAcquireMode: recordLimit,
-		Topics: []kmsg.ShareFetchRequestTopic{{
-			TopicID: m.topic.ID, Partitions: []kmsg.ShareFetchRequestTopicPartition{{AcknowledgementBatches: m.accepts}},
-		}},
+		Topics: []kmsg.ShareFetchRequestTopic{{TopicID: m.topic.ID, Partitions: m.named}},
 	})
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
@@ -172,33 +199,56 @@ func (m *shareMember) poll(wait time.Duration) (records []*kgo.Record, err error
 	}
 
 	m.epoch++
-	m.accepts = nil
-	if len(resp.Topics) == 0 {
-		return nil, nil
+	m.named = nil
+	for _, topic := range resp.Topics {
+		for _, p := range topic.Partitions {
+			some, err := m.take(p)
+			if err != nil {
+				return nil, fmt.Errorf("share fetch: %w", err)
+			}
+			records = append(records, some...)
+		}
 	}
-	p := resp.Topics[0].Partitions[0]
+	return records, nil
+}
+
+// take returns a partition's acquired records, and notes their acknowledgments.
+func (m *shareMember) take(p kmsg.ShareFetchResponseTopicPartition) ([]*kgo.Record, error) {
 	if err := errors.Join(unlessRetriable(p.ErrorCode), kerr.ErrorForCode(p.AcknowledgeErrorCode)); err != nil {
-		return nil, fmt.Errorf("share fetch: %w", err)
+		return nil, err
 	}
 
+	named := kmsg.ShareFetchRequestTopicPartition{Partition: p.Partition}
 	for _, r := range p.AcquiredRecords {
-		m.accepts = append(m.accepts, kmsg.ShareFetchRequestTopicPartitionAcknowledgementBatch{
-			FirstOffset: r.FirstOffset, LastOffset: r.LastOffset, AcknowledgeTypes: []int8{int8(share.Accept)},
+		outcome := share.Accept
+		if m.rejectsFirst && p.Partition == 0 && r.LastOffset == 0 {
+			outcome = share.Reject
+		}
+		named.AcknowledgementBatches = append(named.AcknowledgementBatches, kmsg.ShareFetchRequestTopicPartitionAcknowledgementBatch{
+			FirstOffset: r.FirstOffset, LastOffset: r.LastOffset, AcknowledgeTypes: []int8{int8(outcome)},
 		})
 	}
-	records, err = decodeRecords(p.Records, 0)
-	return slices.DeleteFunc(records, func(r *kgo.Record) bool {
-		return !slices.ContainsFunc(p.AcquiredRecords, func(a kmsg.ShareFetchResponseTopicPartitionAcquiredRecord) bool {
-			return a.FirstOffset <= r.Offset && r.Offset <= a.LastOffset
-		})
-	}), err
+	if len(p.AcquiredRecords) > 0 {
+		m.named = append(m.named, named)
+	}
+
+	records, err := decodeRecords(p.Partition, p.Records, 0)
+	acquired := p.AcquiredRecords
+	records = slices.DeleteFunc(records, func(r *kgo.Record) bool {
+		at := sort.Search(len(acquired), func(i int) bool { return acquired[i].LastOffset >= r.Offset })
+		return at == len(acquired) || r.Offset < acquired[at].FirstOffset
+	})
+	m.count(records, p.Records)
+	return records, err
 }
 
 // consumerMember commits the offset after each fetch, and waits for that before the next one.
 type consumerMember struct {
 	*rawclient.Client
+	traffic
 	group           string
 	topic           rawclient.Topic
+	partition       int32
 	maxBytes        int32
 	next, committed int64
 }
@@ -225,7 +275,7 @@ func (m *consumerMember) poll(wait time.Duration) ([]*kgo.Record, error) {
 
 // fetch is poll without a commit.
 func (m *consumerMember) fetch(wait time.Duration) ([]*kgo.Record, error) {
-	req := rawclient.FetchRequest(rawclient.FetchVersion, m.topic, 0, batch.Offset(m.next), wait)
+	req := rawclient.FetchRequest(rawclient.FetchVersion, m.topic, m.partition, batch.Offset(m.next), wait)
 	req.Topics[0].Partitions[0].PartitionMaxBytes = m.maxBytes
 	resp, err := rawclient.Roundtrip[*kmsg.FetchResponse](m.Client, req)
 	if err != nil {
@@ -236,13 +286,15 @@ func (m *consumerMember) fetch(wait time.Duration) ([]*kgo.Record, error) {
 		return nil, fmt.Errorf("fetch: %w", err)
 	}
 
-	records, err := decodeRecords(p.RecordBatches, m.next)
+	records, err := decodeRecords(m.partition, p.RecordBatches, m.next)
+	m.count(records, p.RecordBatches)
 	m.next += int64(len(records))
 	return records, err
 }
 
 func (m *consumerMember) commit() error {
 	partition := kmsg.NewOffsetCommitRequestTopicPartition()
+	partition.Partition = m.partition
 	partition.Offset = m.next
 	resp, err := rawclient.Roundtrip[*kmsg.OffsetCommitResponse](m.Client, &kmsg.OffsetCommitRequest{
 		Version: 8, Group: m.group, Generation: -1,

@@ -173,6 +173,8 @@ func (l backlogLoad) drain(ctx context.Context, e endpoint, members []groupMembe
 type follower struct {
 	*taskWriter
 	member groupMember
+	// nextBatch returns a record whose latency is measured.
+	nextBatch func() []byte
 }
 
 // newFollower creates the topic and the group. The caller must close the follower.
@@ -187,7 +189,7 @@ func (t *pairTopic) newFollower(ctx context.Context, kind groupKind) (*follower,
 		return nil, errors.Join(err, w.Close())
 	}
 
-	f := &follower{taskWriter: w, member: members[0]}
+	f := &follower{taskWriter: w, member: members[0], nextBatch: func() []byte { return taskBatch(1) }}
 	if err := errors.Join(f.step(ctx, 1), f.rest()); err != nil {
 		f.close()
 		return nil, err
@@ -241,7 +243,7 @@ func (f *follower) latencies(ctx context.Context, duration time.Duration) (sampl
 		defer stop()
 		written <- every(writing, latencyInterval, func() error {
 			sent.Add(1)
-			return f.write(taskBatch(1))
+			return f.write(f.nextBatch())
 		})
 	}()
 
