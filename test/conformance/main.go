@@ -38,9 +38,9 @@
 // responses are lost instead, and retries.go lists the advice. Both also run the earlier versions of
 // clients in deliverers.go, and --all adds the cases that are too slow for CI.
 //
-// With --shares, the clients in shares.go take the steps in sharesteps.go and sharepayments.go, and
-// read every kind of gap in each of their modes. --all adds the steps that are too slow for CI. The
-// programs have the commands in shareworker.go.
+// With --shares, the clients in shares.go take the steps in sharesteps.go, sharepayments.go and
+// shareorder.go, and read every kind of gap in each of their modes. --all adds the steps that are too
+// slow for CI. The programs have the commands in shareworker.go.
 //
 // With --transactions, each suite in transactions.go runs on three nodes of its own. The results
 // must match the table in docs/reference/clients.md.

@@ -36,7 +36,7 @@ var shareClients = []shareClient{
 	{
 		client:   client{name: "java", needs: []string{"java", "javac", "mvn"}, build: javaClasses("java/pom.xml", "4.4.0", "ShareWorkers")},
 		modes:    modesOf("implicit", "explicit"),
-		steps:    slices.Concat(commonShareSteps, paymentShareSteps, []shareStep{renewStep, recordLimitStep, lostLockStep}),
+		steps:    slices.Concat(commonShareSteps, paymentShareSteps, orderedShareSteps, []shareStep{renewStep, recordLimitStep, lostLockStep}),
 		confirms: true,
 	},
 	{
@@ -47,13 +47,13 @@ var shareClients = []shareClient{
 	{
 		client:   client{name: "confluent-kafka", needs: []string{"python3"}, build: pythonProgram("confluentshare.py")},
 		modes:    []shareMode{{acks: "implicit"}, explicitAcks},
-		steps:    slices.Concat(commonShareSteps, paymentShareSteps),
+		steps:    slices.Concat(commonShareSteps, paymentShareSteps, orderedShareSteps),
 		confirms: true,
 	},
 	{
 		client:   client{name: "franz-go", build: goProgram("franzshare")},
 		modes:    modesOf("implicit", "explicit"),
-		steps:    slices.Concat(commonShareSteps, paymentShareSteps, []shareStep{renewStep}),
+		steps:    slices.Concat(commonShareSteps, paymentShareSteps, orderedShareSteps, []shareStep{renewStep}),
 		confirms: true,
 	},
 }
