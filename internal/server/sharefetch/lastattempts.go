@@ -12,7 +12,7 @@ import (
 //
 //  1. A partition invites it. It reserves its member, and asks no partition for records.
 //  2. Once the member is idle on all nodes, it asks that partition for the last attempt.
-//  3. Once that is acknowledged, it asks for the next, until the partition has none.
+//  3. Once that is acknowledged, it asks for the next, until the partition has none or runMax is over.
 //
 // If the member stays busy for longer than the invitation allows, the session goes back to ordinary
 // records.
@@ -24,6 +24,9 @@ const (
 	reservedWait = 2 * sharemembers.ReplyTimeout
 	// invitationPause is how long a session takes no invitation after one has failed.
 	invitationPause = 250 * time.Millisecond
+	// runMax is how long a session takes one last attempt after another, and how long it then takes none.
+	// An outage can leave 100,000 of them, which would otherwise keep all members from other records.
+	runMax = 2 * time.Second
 )
 
 // lastAttempts is a session's progress in those steps.
@@ -36,6 +39,8 @@ type lastAttempts struct {
 	drainEnds time.Time
 	// delivered means that a last attempt is in flight or locked, or was at the latest check.
 	delivered bool
+	// runBegan is when the first last attempt under this reservation was read, or zero.
+	runBegan time.Time
 
 	// nextInvitation is when the session takes invitations again.
 	nextInvitation time.Time
@@ -129,6 +134,11 @@ func (f *call) awaitsIdle(now time.Time) bool {
 			l.release()
 			return false
 		}
+		if now.Sub(l.runBegan) >= runMax {
+			l.release()
+			l.nextInvitation = now.Add(runMax)
+			return false
+		}
 	}
 
 	switch {
@@ -186,7 +196,11 @@ func (f *call) beginDelivery(o sharequeue.Offer) bool {
 		return false
 	}
 
-	f.session.lastAttempts.delivered = o.LastAttempt
+	l := &f.session.lastAttempts
+	l.delivered = o.LastAttempt
+	if o.LastAttempt && l.runBegan.IsZero() {
+		l.runBegan = f.Now()
+	}
 	f.deliveriesBegun++
 	return true
 }

@@ -81,6 +81,33 @@ func TestLastAttemptComesWithoutTheRecordsOfOtherPartitions(t *testing.T) {
 	})
 }
 
+func TestLastAttemptsOfAnOutageLeaveTimeForOtherRecords(t *testing.T) {
+	run(t, func(t *testing.T, h *harness) {
+		h.produce(0, 400)
+		m := h.member("a")
+		for attempt := 1; attempt < 5; attempt++ {
+			m.fetch("partition 0", fmt.Sprintf("partition 0: offsets 0-399 (attempt %d)", attempt))
+			m.ack("partition 0: release offsets 0-399", noError)
+		}
+
+		got := m.limit(1).poll("partitions 0 1")
+		h.produce(1, 1000)
+
+		// Each job takes 100 ms.
+		lastAttempts := 0
+		for range 200 {
+			if strings.Contains(got, "attempt 5") {
+				lastAttempts++
+			}
+			elapse(100 * time.Millisecond)
+			got = m.poll(acceptAll(got))
+		}
+		if lastAttempts <= 20 || lastAttempts > 110 {
+			t.Errorf("%d of 200 jobs were last attempts, want more than one run of 20 and at most about half", lastAttempts)
+		}
+	})
+}
+
 func TestIdleMemberGetsALastAttemptAtOnce(t *testing.T) {
 	run(t, func(_ *testing.T, h *harness) {
 		h.leaveLastAttempt(1)
