@@ -29,8 +29,8 @@ var outageBugs = []drillBug{
 		nodeDir + "topic_offsets.go": {{"raftgroup.DiskLow.If(ok && ", "raftgroup.DiskLow.If(false && ok && "}},
 	}, "a transaction did not commit in time", 10}},
 	{"coordinator restarts", "plain", nodeBug{"nodes: outage: a new leader delays all records of a share group", overlay{
-		shareQueueDir + "delays.go": {{"restartDelays(now time.Time) {",
-			"restartDelays(now time.Time) {\nif q.group != nil && q.group.Next > 0 { q.turns.pausedUntil = now.Add(time.Minute) }"}},
+		shareQueueDir + "pool.go": {{"fillPool(now time.Time) {",
+			"fillPool(now time.Time) {\nif q.group != nil && q.group.Next > 0 { q.turns.pausedUntil = now.Add(time.Minute) }"}},
 	}, "a share group could not get and accept a record in time", 10}},
 }
 

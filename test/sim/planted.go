@@ -65,6 +65,9 @@ func allBugs() (bugs []bug) {
 	for _, b := range shareDrillBugs {
 		bugs = append(bugs, shareDrillBug{b})
 	}
+	for _, b := range orderedDrillBugs {
+		bugs = append(bugs, orderedDrillBug{b})
+	}
 	for _, b := range slowWorkerBugs {
 		bugs = append(bugs, slowWorkerBug{b})
 	}

@@ -28,7 +28,7 @@ var shareBugs = []replicaBug{
 	}, 20},
 	// 3: a record is finished only for a reason.
 	{"shares: the records that a fetch leaves are taken for a gap", shareQueueDir + "acquire.go", []edit{
-		{"!q.deliver(d, records) {\n\t\t\treturn", "!q.deliver(d, records) {\nbreak"},
+		{"!q.deliver(d, records) {\n\t\t\t\treturn", "!q.deliver(d, records) {\nbreak"},
 	}, 10},
 	// 4: delivery counts rise.
 	{"shares: a record is sent before its delivery is committed", shareQueueDir + "acquire.go", []edit{
@@ -49,7 +49,7 @@ var shareBugs = []replicaBug{
 		{"l.deadline.Add(l.session.holder.Paused())", "l.deadline"},
 	}, 10},
 	{"shares: a returned record is not delayed", shareQueueDir + "locks.go", []edit{
-		{"q.delay(now, span.Range, span.Value.Count)", ""},
+		{"q.startDelay(now, span)", "q.makeAvailable(span.Range, span.Value.Count)"},
 	}, 10},
 	{"shares: a new session does not wait for the coordinator", shareQueueDir + "turns.go", []edit{
 		{"s.call = q.calls.started + 1", "s.call = q.calls.started"},
@@ -63,6 +63,43 @@ var shareBugs = []replicaBug{
 	{"shares: a leader with stale metadata delivers records", shareQueueDir + "frames.go", []edit{
 		{"!p.MetadataStale() && ", ""},
 	}, 200},
+	{"shares: a new leader starts the delays again", shareQueueDir + "pool.go", []edit{
+		{"q.resumeDelay(now, span)", "q.delay(now, span, 0)"},
+	}, 30},
+	{"shares: a new leader ends the delays", shareQueueDir + "pool.go", []edit{
+		{"q.resumeDelay(now, span)", "q.delay(now, span, time.Hour)"},
+	}, 100},
+	{"shares: a delivery that commits during a pause is sent", shareQueueDir + "acquire.go", []edit{
+		{" || q.leader.host.Settings(q.name, q.defaults).Paused", ""},
+	}, 50},
+
+	{"shares: ordered: a key without hints skips its rescan", shareQueueDir + "cursors.go", []edit{
+		{"if max(k.known, logStart) > cursor.Last {", "if true {"},
+	}, 10},
+	{"shares: ordered: a rescan is trusted across a gap", shareQueueDir + "scans.go", []edit{
+		{" || max(k.known, passed.First) < r.read.First", ""},
+	}, 20},
+	{"shares: ordered: a stale read ends a search", shareQueueDir + "scans.go", []edit{
+		{"readAt(a.Read, max(k.known, passed.First)).Next", "a.Read[0].Next"},
+	}, 20},
+	{"shares: ordered: a stale read from before a reset is trusted", shareQueueDir + "acquire.go", []edit{
+		{"a.Secret == q.group.Secret", "a.Secret.Exists()"},
+	}, 50},
+	{"shares: ordered: a dropped hint is forgotten", shareQueueDir + "hints.go", []edit{
+		{"k.known = k.hints[kept]", ""},
+	}, 30},
+	{"shares: ordered: a failed head frees its key", shareQueueDir + "deadletters.go", []edit{
+		{"span.Value.Status = sharestate.Held", "q.finish(span.Range)\nif true { continue }"},
+	}, 10},
+	{"shares: ordered: a late retry applies to a later failure", shareQueueDir + "holds.go", []edit{
+		{" || r.Retries != head.Retries", ""},
+	}, 100},
+	{"shares: ordered: a skip is confirmed before its commit", shareQueueDir + "holds.go", []edit{
+		{"q.frames.awaitAll(", "func(f func(time.Time, error)) { f(now, nil) }("},
+	}, 10},
+	{"shares: ordered: the order changes with unfinished records", shareQueueDir + "cursors.go", []edit{
+		{" || q.group.UnfinishedCount() > 0", ""},
+	}, 30},
 }
 
 // shareDrillBug is a drillBug outside the partition, which only the drills with share groups reveal.
@@ -78,7 +115,7 @@ var shareDrillBugs = []drillBug{
 			"if old := g.store.Position(gr.name, c.Partition); old.Share.Exists() { o.Share = old.Share }"}},
 	}, "a share group has skipped a record", 20}},
 	{"connections stall", "transactional", nodeBug{"nodes: shares: a fetch ignores the aborted transactions", overlay{
-		"internal/server/sharefetch/turn.go": {{"describe(p.delivery.batches, aborted,", "describe(p.delivery.batches, aborted[:0],"}},
+		"internal/server/sharefetch/trim.go": {{"{listed: aborted}", "{listed: aborted[:0]}"}},
 	}, "an aborted record was read", 5}},
 	{"incremental backups", "plain", nodeBug{"nodes: shares: a restore keeps the state IDs", overlay{
 		"internal/backup/restore.go": {{"commits.replaceStateIDs(r.Random)", "error(nil)"}},
@@ -86,4 +123,22 @@ var shareDrillBugs = []drillBug{
 	{"offsets with dead letters are lost and used again", "plain", nodeBug{"nodes: shares: a dead letter's key names only the offset", overlay{
 		"internal/cluster/deadletter/failures.go": {{"f.offset, b.origin)", "f.offset, b.origin[:0])"}},
 	}, "a share group has skipped a record", 30}},
+}
+
+// orderedDrillBug is a drillBug that only the drills of ordered queues reveal.
+type orderedDrillBug struct{ drillBug }
+
+func (b orderedDrillBug) find(ctx context.Context, _ config, tmp string) (string, error) {
+	return b.findWith(ctx, b.subtestOf("TestShareOrderedEpisodes"), tmp)
+}
+
+const holdChanged = "a held key was replayed although it was copied"
+
+var orderedDrillBugs = []drillBug{
+	{"lost majority", "transactional", nodeBug{"nodes: shares: ordered: records seem to have no keys", overlay{
+		"internal/kafka/share/order.go": {{"if key == nil {", "if true {"}},
+	}, "a record was delivered before its key's previous one", 3}},
+	{"a restore keeps a held key", "plain", nodeBug{"nodes: shares: ordered: a restore forgets the holds", overlay{
+		"internal/consumergroup/store/commits.go": {{"state.Deliveries = p.Deliveries", `state.Deliveries = ""`}},
+	}, holdChanged, 3}},
 }

@@ -22,6 +22,9 @@ var takeoverBugs = []mirrorBug{
 	{takeoverCutovers, drillBug{"planned", anySeed, nodeBug{"nodes: takeover: the finished records of share groups are not copied", overlay{
 		"internal/mirror/sharegroups.go": {{"start.deliveries = *p.Deliveries", ""}},
 	}, "a planned promotion repeats a finished job", 10}}},
+	{takeoverCutovers, drillBug{"planned with a held key", anySeed, nodeBug{"nodes: takeover: ordered: the holds of share groups are not copied", overlay{
+		"internal/mirror/sharegroups.go": {{"start.deliveries = *p.Deliveries", ""}},
+	}, holdChanged, 3}}},
 	{takeoverCutovers, drillBug{"forced after one of two copiers has died", anySeed, nodeBug{"nodes: takeover: a group that is ahead is not rewound", overlay{
 		"internal/mirror/rewind.go": {{"case known && rewind.To < rewind.From:", "case false:"}},
 	}, "the consumer group has not processed a payment", 10}}},
