@@ -174,7 +174,7 @@ func (c *crew) work(ctx context.Context, duration time.Duration) error {
 		for _, m := range c.members {
 			workers.Go(func() (err error) {
 				for err == nil && !over() {
-					err = errors.Join(c.pollOnce(m, started, over), context.Cause(ctx))
+					err = errors.Join(c.pollOnce(ctx, m, started, over), context.Cause(ctx))
 				}
 				return err
 			})
@@ -187,7 +187,7 @@ func (c *crew) work(ctx context.Context, duration time.Duration) error {
 	return err
 }
 
-func (c *crew) pollOnce(m groupMember, started time.Time, over func() bool) error {
+func (c *crew) pollOnce(ctx context.Context, m groupMember, started time.Time, over func() bool) error {
 	records, err := m.poll(groupWait)
 	if err != nil || c.job == 0 {
 		c.done.Add(int64(len(records)))
@@ -201,7 +201,9 @@ func (c *crew) pollOnce(m groupMember, started time.Time, over func() bool) erro
 		if err := c.checkHeld(r, started); err != nil {
 			return err
 		}
-		time.Sleep(c.job)
+		if err := pause(ctx, c.job); err != nil {
+			return err
+		}
 		c.done.Add(1)
 	}
 	return nil
