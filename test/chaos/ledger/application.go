@@ -90,7 +90,7 @@ func (w *world) install(ctx context.Context) error {
 	// after a few failed attempts, and a payment still outlasts three minutes of them.
 	for _, command := range []string{
 		fmt.Sprintf("topic create payments --partitions %d --idempotency-keys", partitions),
-		"group create chargers --share --topic payments --config share.fetch.max.records=10 " +
+		"group create chargers --share --ordered --topic payments --config share.fetch.max.records=10 " +
 			"--config share.delivery.count.limit=25 --config share.retry.backoff.ms=500 --config share.retry.backoff.max.ms=10000",
 		"acl allow User:relay --operation write,read,describe,describe_configs --topic payments",
 		"acl allow User:worker --consume --topic payments,retry.chargers --group bookkeepers --group chargers",

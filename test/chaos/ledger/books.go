@@ -27,7 +27,7 @@ type balance struct {
 	Cents    int
 }
 
-// books has what a run has left behind. Records and Bookings are in their stored order.
+// books has what a run has left behind. Records, Bookings and Charges are in their stored order.
 type books struct {
 	Payments, Records, Bookings, Charges []payment
 	Balances                             []balance
@@ -118,7 +118,7 @@ func (w *world) readBooks(ctx context.Context) (books, error) {
 	b.Payments, errs[0] = w.readPayments(ctx)
 	b.Records, errs[1] = w.readTopic(ctx, w.active, topic)
 	b.Bookings, errs[2] = query(ctx, &w.ledgerDB, scan, columns+"bookings ORDER BY id")
-	b.Charges, errs[3] = query(ctx, &w.providerDB, scan, columns+"charges")
+	b.Charges, errs[3] = query(ctx, &w.providerDB, scan, columns+"charges ORDER BY id")
 	b.Balances, errs[4] = query(ctx, &w.ledgerDB, pgx.RowToStructByPos[balance], "SELECT customer, cents FROM balances")
 	b.Leftovers, errs[5] = w.readLeftovers(ctx)
 	b.Concealed = w.statuses.concealed

@@ -48,9 +48,9 @@ func check(b books) violations {
 	v.compare(b.Payments, b.Bookings, inLedger)
 	v.compare(b.Payments, b.Charges, atProvider)
 
-	// A queue has no order, so neither have the charges.
 	v.checkOrder(b.Records, inTopic)
 	v.checkOrder(b.Bookings, inLedger)
+	v.checkOrder(b.Charges, atProvider)
 
 	v.checkBalances(b)
 	for _, description := range b.Leftovers {

@@ -25,6 +25,7 @@ func TestCheckerFindsEachViolation(t *testing.T) {
 		uncommitted + atProvider: func(b *books) { b.Charges = append(b.Charges, payment{}) },
 		reordered + inTopic:      func(b *books) { slices.Reverse(b.Records) },
 		reordered + inLedger:     func(b *books) { slices.Reverse(b.Bookings) },
+		reordered + atProvider:   func(b *books) { slices.Reverse(b.Charges) },
 		wrongBalance:             func(b *books) { b.Balances = b.Balances[1:] },
 		leftover:                 func(b *books) { b.Leftovers = []string{"dead letter"} },
 		concealed:                func(b *books) { b.Concealed = []string{a1.Key} },
@@ -33,7 +34,7 @@ func TestCheckerFindsEachViolation(t *testing.T) {
 			Payments: []payment{a1, a2, b1},
 			Records:  []payment{a1, b1, a2},
 			Bookings: []payment{b1, a1, a2},
-			Charges:  []payment{a2, b1, a1},
+			Charges:  []payment{a1, a2, b1},
 			Balances: []balance{{Customer: "a", Cents: 30}, {Customer: "b", Cents: 40}},
 		}
 		damage(&b)

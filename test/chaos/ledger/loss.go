@@ -61,7 +61,7 @@ func (w *world) loseSite(ctx context.Context) error {
 }
 
 // copyBacklog makes the provider fail for some customers, and waits until the standby has their
-// payments. Those stay in the queue while later ones are charged.
+// payments. Those stay in the queue while other customers' later ones are charged.
 func (w *world) copyBacklog(ctx context.Context) error {
 	err := w.providerDB.exec(ctx, "ALTER TABLE charges ADD CONSTRAINT outage CHECK (customer !~ '"+refusedCustomers+"') NOT VALID")
 	if err != nil {

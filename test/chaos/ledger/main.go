@@ -8,8 +8,9 @@
 // It kills and pauses all of them. It also loses the first site with uncopied payments and a
 // queue's backlog, fails over, and goes back, with the commands of docs/standby.md. It restores the
 // shop's database from an old dump, and fails it over to a replica that lags. At the end, the topic,
-// the ledger and the provider must each have every committed payment once, and nothing else.
-// Throughout, `oncemq outbox status` must fail while the topic lacks a sent payment.
+// the ledger and the provider must each have every committed payment once and in its customer's order,
+// and nothing else. Throughout, `oncemq outbox status` must fail while the topic lacks a sent
+// payment.
 //
 // --without removes one safeguard, and runs only the loss of the site. Such a run succeeds only if
 // the checker finds exactly the violations that the safeguard prevents.
