@@ -68,7 +68,7 @@ var shareBugs = []replicaBug{
 	}, 30},
 	{"shares: a new leader ends the delays", shareQueueDir + "pool.go", []edit{
 		{"q.resumeDelay(now, span)", "q.delay(now, span, time.Hour)"},
-	}, 100},
+	}, 300},
 	{"shares: a delivery that commits during a pause is sent", shareQueueDir + "acquire.go", []edit{
 		{" || q.leader.host.Settings(q.name, q.defaults).Paused", ""},
 	}, 50},

@@ -56,7 +56,10 @@ func (w *world) attendHolds(q *shareQueue) {
 			continue
 		}
 
-		// A request may come again after its head has failed anew.
+		// A request may come again, or only now, after its head has been retried and has failed anew.
+		if chosen[0].Retries > 0 && w.fault(500) {
+			chosen[0].Retries--
+		}
 		r := share.Resolution{Group: q.name, ID: o.id, Heads: chosen[:min(len(chosen), share.HoldsMax)], Skip: skip}
 		w.after(w.between(0, w.swarm.Latency), func() { w.resolve(o, r) })
 		if w.fault(300) {

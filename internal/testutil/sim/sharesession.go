@@ -243,10 +243,22 @@ func (r *shareRequest) offer(o sharequeue.Offer) bool {
 		return w.pace(w.swarm.Turn)
 	}
 	p.later(pause(), func() {
-		a := r.read(o)
-		p.later(pause(), func() { r.acquire(a) })
+		a, delay := r.read(o), pause()
+		if a.Secret.Exists() && len(a.Read) > 0 && w.swarm.ResetOffsets > 0 && w.fault(15) {
+			delay += r.session.resetTo(a.Read[0].First)
+		}
+		p.later(delay, func() { r.acquire(a) })
 	})
 	return true
+}
+
+// resetTo has an operator reset the session's group to where it has just read, so that the read seems to
+// fit although its keys have the old secret. It returns about how long the leader needs to learn of that.
+func (s *shareSession) resetTo(start batch.Offset) time.Duration {
+	w := s.member.world
+	w.storeShareOffset(s.member.queue, start, start)
+	w.maintainShares()
+	return w.between(2*w.swarm.Latency, 4*w.swarm.Latency)
 }
 
 func (r *shareRequest) fetchAgain() {
