@@ -131,3 +131,49 @@ func (c *console) checkQueue() {
 	mustRun(c.t, c.cluster.Node(0), "", "group", "delete", "chargers", "--yes")
 	mustRun(c.t, c.cluster.Node(0), "", "topic", "delete", "charges", "dlq.chargers", "retry.chargers", "--yes")
 }
+
+// checkOrderedQueue leaves no group or topic behind.
+func (c *console) checkOrderedQueue() {
+	c.createTopic("invoices", 1, 3)
+	for _, key := range []string{injected, injected, "bob"} {
+		c.produce(&kgo.Record{Topic: "invoices", Key: []byte(key), Value: []byte("10")})
+	}
+
+	c.visit("groups")
+	c.Click("button", "Create queue")
+	c.Fill("[name=group]", "billers")
+	c.Fill("[name=topics]", "invoices")
+	c.Click("dialog label.check", "Keep the records of each key in order. A failed record then holds up its key until you retry or skip it.")
+	c.submit("Create")
+	c.mentions("#summary", "ordered by key")
+
+	member := newFranz(c.t, c.cluster.Node(0), kgo.ShareGroup("billers"), kgo.ConsumeTopics("invoices"))
+	for rejected := 0; rejected < 2; {
+		fetches := member.PollFetches(c.ctx)
+		noError(c.t, fetches.Err())
+		member.MarkAcks(kgo.AckReject, fetches.Records()...)
+		noError(c.t, member.FlushAcks(c.ctx))
+		rejected += fetches.NumRecords()
+	}
+	member.Close()
+	c.mentions("main .notice", "The queue has 2 held keys.")
+	c.shows(column("#holds", 1), injected, "bob")
+	c.shows(column("#holds", 2), "invoices:0:0", "invoices:0:2")
+	c.shows(column("#holds", 4), "1", "0")
+
+	c.Click("button", "Pause")
+	c.submit("Pause")
+	c.mentions("main .notice", "The queue is paused.")
+	c.inspect("ordered-queue")
+	c.visit("topics/invoices/groups")
+	c.mentions(column("#groups", 6), "2 held paused")
+	c.Click("#groups a", "billers")
+	c.Click("button", "Resume")
+	c.submit("Resume")
+	c.shows("#toast", "Resumed billers.")
+	c.mentions("button", "Pause")
+
+	c.visit("groups")
+	mustRun(c.t, c.cluster.Node(0), "", "group", "delete", "billers", "--yes")
+	mustRun(c.t, c.cluster.Node(0), "", "topic", "delete", "invoices", "dlq.billers", "retry.billers", "--yes")
+}

@@ -53,6 +53,7 @@ func TestConsole(t *testing.T) {
 		{"missed offsets", c.checkMissedOffsets},
 		{"share group", c.checkShareGroup},
 		{"queue", c.checkQueue},
+		{"ordered queue", c.checkOrderedQueue},
 		{"transactions", c.checkTransactions},
 		{"mirror", c.checkMirror},
 		{"disk space", c.checkDiskSpace},
