@@ -29,9 +29,9 @@ type GroupPartition struct {
 	DeadLetters *int64 `json:"waiting_dead_letters,omitempty"`
 	// Delayed is how many wait for their next attempt. It is absent if there are none.
 	Delayed int64 `json:"delayed,omitempty"`
-	// Held is how many keys of an ordered queue wait for an operator, and Blocked how many records wait
-	// behind their failed ones. Each is absent if it is 0.
-	Held    int64 `json:"held_keys,omitempty"`
+	// Held is how many keys of an ordered queue wait for an operator. It is absent if there are none.
+	Held int64 `json:"held_keys,omitempty"`
+	// Blocked is how many records wait behind the failed ones of those keys, likewise.
 	Blocked int64 `json:"blocked,omitempty"`
 	// Stopped says why the partition delivers no new records to a share group: "paused",
 	// "unfinished_limit", "dead_letter_limit", "order_changing" or "undecodable". It is absent otherwise.

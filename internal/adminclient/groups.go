@@ -47,15 +47,17 @@ type Group struct {
 	// Delayed is the total of a share group's records that wait for their next attempt, as far as
 	// they are known. It is absent if there are none.
 	Delayed int64 `json:"delayed,omitempty"`
-	// Ordered is true if a share group has share.order=key, and Paused if it has share.paused=true. Each
-	// is absent otherwise, and while the group has no partitions.
+	// Ordered is true if a share group has partitions and share.order=key, and else absent.
 	Ordered bool `json:"ordered,omitempty"`
-	Paused  bool `json:"paused,omitempty"`
-	// Held and Blocked are the totals of the partitions, as far as they are known. Each is absent if it
-	// is 0.
-	Held    int64 `json:"held_keys,omitempty"`
+	// Paused is true if a share group has partitions and is paused, and else absent.
+	Paused bool `json:"paused,omitempty"`
+	// Held is the total of an ordered queue's held keys, as far as they are known. It is absent if there
+	// are none.
+	Held int64 `json:"held_keys,omitempty"`
+	// Blocked is the total of the records that wait behind the failed ones of those keys, likewise.
 	Blocked int64 `json:"blocked,omitempty"`
-	// Stops has the number of partitions for each value of their "stopped". It is absent if none has one.
+	// Stops is the number of stopped partitions for each reason: "paused", "unfinished_limit",
+	// "dead_letter_limit", "order_changing" or "undecodable". It is absent if there are none.
 	Stops map[string]int `json:"stopped_partitions,omitempty"`
 	// Holds has the first of the held keys. It is absent if there are none.
 	Holds []HeldKey `json:"holds,omitempty"`

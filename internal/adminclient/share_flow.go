@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -19,6 +20,10 @@ const pauseTimeout = 20 * time.Second
 
 // ErrNotShareGroup means that a name belongs to a consumer group.
 var ErrNotShareGroup = errors.New("it is a consumer group, and only a share group can be paused")
+
+var errNoPauses error = CodedError{
+	"a pause needs OnceMQ with cluster version 6: upgrade all nodes, then run `oncemq cluster finalize`", kerr.UnsupportedVersion,
+}
 
 // Pause is the state of a share group after SetPaused.
 type Pause struct {
@@ -55,9 +60,10 @@ func (c *Client) SetPaused(ctx context.Context, group string, paused bool) (Paus
 	_, err := Retry(ctx, pauseTimeout, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, c.AlterGroupConfigs(ctx, group, set, reset, false)
 	})
-	if errors.Is(err, kerr.InvalidConfig) {
-		return Pause{}, CodedError{"a pause needs OnceMQ with cluster version 6: " + err.Error(), kerr.UnsupportedVersion}
-	} else if err != nil {
+	switch {
+	case errors.Is(err, kerr.InvalidConfig) && strings.Contains(err.Error(), settings.SharePausedSetting): // and not another setting
+		return Pause{}, errNoPauses
+	case err != nil:
 		return Pause{}, err
 	}
 

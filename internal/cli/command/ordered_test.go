@@ -88,6 +88,10 @@ func TestPausedGroupGetsNoRecordsUntilItIsResumed(t *testing.T) {
 		q.want("group resume w", 0, "^resumed share group w\n$")
 		q.want("consume t --share-group w -e -f %s#%D,", 0, "^1#1,2#1,$")
 
+		q.want("group pause w", 0)
+		q.want("group delete w --yes", 0)
+		q.want("group create w --share --topic t", 0, "warning: the group is paused")
+
 		q.want("group pause v", 1, "pause group v: it does not exist")
 		q.want("group reset c --topic t --to beginning --execute", 0)
 		q.want("group pause c", 1, "pause group c: it is a consumer group")

@@ -42,11 +42,19 @@ func (w *worker) warnAboutLastAttempts(ctx context.Context, left []delivery) {
 	if topic := adminclient.GroupConfigValue(configs, settings.DeadLetterTopicSetting); topic != "" {
 		fate = "writes its dead letter to " + topic
 	}
+	ordered := adminclient.GroupConfigValue(configs, settings.ShareOrderSetting) == settings.OrderByKey
+
 	for _, d := range left {
-		if limit != settings.UnlimitedDeliveries && int(d.count) >= limit {
-			read := fmt.Sprintf("oncemq consume %s -p %d -o %d -c 1", d.Topic, d.Partition, d.Offset)
-			w.reporter.Printf("warning: delivery %d was the last attempt of %s, so share group %s %s; `%s` still prints the record",
-				d.count, placeOf(d.Record), w.o.shareGroup, fate, read)
+		if limit == settings.UnlimitedDeliveries || int(d.count) < limit {
+			continue
 		}
+
+		result := fate
+		if ordered && d.Key != nil {
+			result = "holds its key until it is retried or skipped"
+		}
+		read := fmt.Sprintf("oncemq consume %s -p %d -o %d -c 1", d.Topic, d.Partition, d.Offset)
+		w.reporter.Printf("warning: delivery %d was the last attempt of %s, so share group %s %s; `%s` still prints the record",
+			d.count, placeOf(d.Record), w.o.shareGroup, result, read)
 	}
 }

@@ -137,6 +137,7 @@ func (q *Queue) Create(ctx context.Context, spec Spec) (Created, error) {
 	done.Created = !p.group.exists && done.NewPositions > 0
 
 	q.warnOfSkippedRecords(p)
+	q.warnIfPaused(p)
 	q.warnUnlessSubscribed(p.group)
 	return done, err
 }

@@ -40,3 +40,10 @@ func (q *Queue) checkOrder(p *plan, spec Spec) error {
 	}
 	return nil
 }
+
+// warnIfPaused covers a pause that has outlasted an earlier group of the same name.
+func (q *Queue) warnIfPaused(p *plan) {
+	if p.group.effective[settings.SharePausedSetting] == "true" {
+		q.warnf("the group is paused; `oncemq group resume %s` restarts it", q.Group)
+	}
+}
