@@ -60,7 +60,6 @@ type Created struct {
 	// DeadLetterTopic is empty if the group has been set to have none.
 	DeadLetterTopic string   `json:"dead_letter_topic"`
 	Created         bool     `json:"created"`        // false if the group existed already
-	Ordered         bool     `json:"ordered"`        // true if the group has share.order=key
 	CreatedTopics   []string `json:"created_topics"` // the topics that did not exist
 	// Set has the settings that the group has been given, by name.
 	Set map[string]string `json:"set"`
@@ -68,6 +67,8 @@ type Created struct {
 	Kept map[string]string `json:"kept"`
 	// NewPositions is the number of partitions in which the group had no start offset.
 	NewPositions int `json:"new_positions"`
+	// Ordered is true if the group has share.order=key.
+	Ordered bool `json:"ordered"`
 }
 
 // Changed reports whether the cluster was changed.
