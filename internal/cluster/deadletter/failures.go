@@ -12,21 +12,13 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/letterlog"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
-const (
-	// kafkaPrefix starts the names of the headers of KIP-1191.
-	kafkaPrefix = "__dlq.errors."
-	// headerOmitted has the Omission of a dead letter.
-	headerOmitted = "oncemq.omitted"
-	// originalPrefix precedes the name of a record's own header that an added one would hide.
-	originalPrefix = "oncemq.original."
-
-	// readsPerWrite limits the time of a write whose records are in many batches.
-	readsPerWrite = 64
-)
+// readsPerWrite limits the time of a write whose records are in many batches.
+const readsPerWrite = 64
 
 // causeMessages are Kafka's values of the header __dlq.errors.message.
 var causeMessages = map[share.Outcome]string{
@@ -149,6 +141,26 @@ type failure struct {
 	offset batch.Offset
 	count  share.DeliveryCount
 	cause  share.Outcome
+	// holds and retries are as in share.Failed.
+	holds   bool
+	retries uint32
+}
+
+// hold returns the value of letterlog.HeaderHold, or "".
+func (f failure) hold() string {
+	if !f.holds {
+		return ""
+	}
+	return strconv.FormatUint(uint64(f.retries), 10)
+}
+
+// key returns the dead letter's idempotency key. A reopened head that fails again needs a new dead letter.
+func (f failure) key(id share.StateID, origin string) string {
+	key := fmt.Sprintf("%x-%d%s", id, f.offset, origin)
+	if f.retries > 0 {
+		key += fmt.Sprintf("-r%d", f.retries)
+	}
+	return key
 }
 
 // failureBatch builds a batch with the dead letters of the first failures.
@@ -181,7 +193,7 @@ type failureBatch struct {
 func (b *failureBatch) build(ctx context.Context) (err error) {
 	for _, f := range b.failures.Records {
 		for offset := f.First; offset < f.Next; offset++ {
-			b.waiting = append(b.waiting, failure{offset: offset, count: f.Count, cause: f.Cause})
+			b.waiting = append(b.waiting, failure{offset: offset, count: f.Count, cause: f.Cause, holds: f.Holds, retries: f.Retries})
 		}
 	}
 	b.data = make([]byte, batch.HeaderSize)
@@ -305,21 +317,22 @@ func (b *failureBatch) headers(r *record.Record, reason Omission) iter.Seq2[[]by
 	type header struct{ name, value string }
 	f := b.waiting[0]
 	added := []header{
-		{kafkaPrefix + "topic", b.sourceName},
-		{kafkaPrefix + "partition", strconv.Itoa(int(b.failures.Source.Partition))},
-		{kafkaPrefix + "offset", strconv.FormatInt(int64(f.offset), 10)},
-		{kafkaPrefix + "group", b.failures.Group},
-		{kafkaPrefix + "delivery.count", strconv.Itoa(int(f.count))},
-		{kafkaPrefix + "message", causeMessages[f.cause]},
-		{headerOmitted, string(reason)},
-		{b.idHeader, fmt.Sprintf("%x-%d%s", b.failures.ID, f.offset, b.origin)},
+		{letterlog.KafkaPrefix + "topic", b.sourceName},
+		{letterlog.KafkaPrefix + "partition", strconv.Itoa(int(b.failures.Source.Partition))},
+		{letterlog.KafkaPrefix + "offset", strconv.FormatInt(int64(f.offset), 10)},
+		{letterlog.KafkaPrefix + "group", b.failures.Group},
+		{letterlog.KafkaPrefix + "delivery.count", strconv.Itoa(int(f.count))},
+		{letterlog.KafkaPrefix + "message", causeMessages[f.cause]},
+		{letterlog.HeaderOmitted, string(reason)},
+		{letterlog.HeaderHold, f.hold()},
+		{b.idHeader, f.key(b.failures.ID, b.origin)},
 	}
 
 	return func(yield func(name, value []byte) bool) {
 		// The record's own idempotency key must survive, because whoever resends the record needs it.
 		for name, value := range r.Headers() {
 			if slices.ContainsFunc(added, func(h header) bool { return h.name == string(name) }) {
-				name = append([]byte(originalPrefix), name...)
+				name = append([]byte(letterlog.OriginalPrefix), name...)
 			}
 			if !yield(name, value) {
 				return

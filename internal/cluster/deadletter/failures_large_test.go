@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/letterlog"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 )
 
@@ -70,8 +71,8 @@ func TestLargeRecordIsOmittedOnlyIfNothingCanMakeRoom(t *testing.T) {
 	}
 
 	letter := built(t, largeBatch(gzip, noise(20_000)))[0]
-	if got := string(letter.LastHeader(headerOmitted)); got != "too-large" || letter.Value != nil {
-		t.Errorf("with the most room: %s = %q and %d bytes, want too-large and none", headerOmitted, got, len(letter.Value))
+	if got := string(letter.LastHeader(letterlog.HeaderOmitted)); got != "too-large" || letter.Value != nil {
+		t.Errorf("with the most room: %s = %q and %d bytes, want too-large and none", letterlog.HeaderOmitted, got, len(letter.Value))
 	}
 }
 

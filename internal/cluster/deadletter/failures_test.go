@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/letterlog"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
@@ -106,7 +107,7 @@ func headerLines(r record.Record) (lines []string) {
 
 func TestFailureHasKafkasHeadersAndKeepsItsOwn(t *testing.T) {
 	own := func(yield func(name, value []byte) bool) {
-		for _, name := range []string{"trace", "id", "__dlq.errors.offset", headerOmitted} {
+		for _, name := range []string{"trace", "id", "__dlq.errors.offset", letterlog.HeaderOmitted} {
 			yield([]byte(name), []byte("own"))
 		}
 	}
@@ -140,7 +141,7 @@ func TestOnlyAPermanentCauseOmitsARecord(t *testing.T) {
 
 	var got []string
 	for _, r := range built(t, b) {
-		got = append(got, string(r.Value)+"/"+string(r.LastHeader(headerOmitted)))
+		got = append(got, string(r.Value)+"/"+string(r.LastHeader(letterlog.HeaderOmitted)))
 	}
 	if want := []string{"/too-large", "a/", "/deleted", "/unreadable", "b/"}; !slices.Equal(got, want) {
 		t.Errorf("dead letters = %q, want %q", got, want)
@@ -199,9 +200,9 @@ func TestFailuresAreFoundAmongTheRecordsOfOneBatch(t *testing.T) {
 	var got []letter
 	for _, r := range built(t, b) {
 		got = append(got, letter{
-			offset:     string(r.LastHeader(kafkaPrefix + "offset")),
+			offset:     string(r.LastHeader(letterlog.KafkaPrefix + "offset")),
 			value:      string(r.Value),
-			deliveries: string(r.LastHeader(kafkaPrefix + "delivery.count")),
+			deliveries: string(r.LastHeader(letterlog.KafkaPrefix + "delivery.count")),
 		})
 	}
 
