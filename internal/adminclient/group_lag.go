@@ -126,8 +126,8 @@ func (l *Leaders) AddLag(ctx context.Context, groups []Group, checkTopic func(st
 	}
 }
 
-// MeasureLag fills in the end offsets and the lag of groups, and adds the offsets that it could not
-// get to missing. It returns the partitions whose leaders have responded, and the end offsets.
+// MeasureLag fills in the end offsets, the lag and the open dead letters of groups, and adds the offsets that
+// it could not get to missing. It returns the partitions whose leaders have responded, and the end offsets.
 //
 // A member's assignment can name anything, so a partition that does not exist is no failure, and a
 // name that checkTopic rejects is not looked up.
@@ -169,6 +169,7 @@ func (l *Leaders) MeasureLag(ctx context.Context, groups []Group, checkTopic fun
 	for i := range groups {
 		groups[i].SetLag(starts, ends)
 	}
+	l.c.addOpenLetters(ctx, groups)
 	return slices.DeleteFunc(partitions, func(p TopicPartition) bool { return starts[p].Err != nil }), ends
 }
 

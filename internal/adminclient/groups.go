@@ -61,6 +61,7 @@ type Group struct {
 	Stops map[string]int `json:"stopped_partitions,omitempty"`
 	// Holds has the first of the held keys. It is absent if there are none.
 	Holds []HeldKey `json:"holds,omitempty"`
+	OpenLetters
 	// Idle is how long a consumer group has had no member and no commit, in milliseconds. It is null
 	// for a share group. Only OnceMQ reports it, from cluster version 6.
 	Idle *int64 `json:"idle_ms"`
@@ -278,6 +279,7 @@ type ListedGroup struct {
 	// Idle is how long a consumer group has had no member and no commit, in milliseconds. It is null
 	// for a share group. Only OnceMQ reports it, from cluster version 6.
 	Idle *int64 `json:"idle_ms"`
+	OpenLetters
 }
 
 // ByCoordinator returns the names of groups.

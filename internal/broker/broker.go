@@ -218,6 +218,7 @@ func (b *Broker) connectCore() {
 	b.metrics.AddMoves(b.core.Admin.MovesWithoutSpace, b.core.Node.CopiesWithoutSpace)
 	b.metrics.AddGroups(b.core.Groups, b.core.Node)
 	b.metrics.AddShares(b.core.Shares.Stats)
+	b.metrics.AddLetters(b.core.Letters.Stats)
 	b.metrics.AddTransactions(b.core.Transactions, b.core.Calls)
 	b.metrics.Add(b.core.Server)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/consumergroup/letterindex"
 	"github.com/oncemq/oncemq/internal/consumergroup/sharecalls"
 	"github.com/oncemq/oncemq/internal/consumergroup/sharemembers"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -84,7 +85,9 @@ type Core struct {
 	Calls        *txncalls.Service
 	// Shares connects the partitions' share groups to Groups and to their dead-letter topics.
 	Shares *sharecalls.Service
-	Server *server.Server
+	// Letters knows which of their dead letters are open.
+	Letters *letterindex.Service
+	Server  *server.Server
 
 	hub *leadercall.Hub
 	// drainHTTP waits for the HTTP requests in flight, which are clients of Server, until its context
@@ -120,6 +123,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	cfg.Node.Calls = leadercall.NewHub()
 	calls := txncalls.New(cfg.Node.Calls)
 	shares := sharecalls.New(cfg.Node.Calls)
+	letters := letterindex.New(cfg.Node.Calls)
 	cfg.Node.Transactions = calls
 	cfg.Node.ShareGroups = shares
 	members := sharemembers.NewTable(cfg.Node.Calls)
@@ -142,7 +146,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 		return nil, errors.Join(fmt.Errorf("resolve the data directory: %w", err), n.Close())
 	}
 
-	c := &Core{Node: n, Calls: calls, Shares: shares, hub: cfg.Node.Calls, drainHTTP: func(context.Context) {}}
+	c := &Core{Node: n, Calls: calls, Shares: shares, Letters: letters, hub: cfg.Node.Calls, drainHTTP: func(context.Context) {}}
 	c.aborted, c.abort = context.WithCancel(context.Background())
 	c.startAdmin(ctx, env, cfg.Node)
 	c.startCoordinators(env, cfg.Node.Settings, cfg.Node.Memory)
@@ -152,6 +156,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	serverConfig.Decompressors = decompressors
 	serverConfig.Panics = env.Panics
 	serverConfig.ShareMembers = members
+	serverConfig.Letters = letters
 	members.SetPeers(c.reservingPeers)
 	served := serverNode{Node: n, Admin: c.Admin, Service: c.Calls, shares: shares, dir: dir}
 	c.Server, err = server.New(serverConfig, served, c.Groups, c.Transactions, env.Logger, env.Clock.Now)
@@ -159,7 +164,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 		return nil, errors.Join(err, c.Close())
 	}
 
-	c.startShares()
+	c.startShares(cfg.Node.Memory)
 
 	// The HTTP APIs of other nodes reach this server through streams on the peer port.
 	n.ServeStreams(c.serveStream)
@@ -240,16 +245,19 @@ func (c *Core) startCoordinators(env node.Env, v settings.Values, memory memlimi
 }
 
 // startShares starts the calls of share groups, which decompress within the server's limits.
-func (c *Core) startShares() {
+func (c *Core) startShares(memory memlimit.Plan) {
+	decompress := func(b []byte, h batch.Header, use func(plain []byte) error) error {
+		return c.Server.Decompressors.Decompress(nil, b, h, use)
+	}
+
+	c.Letters.Start(letterindex.Parts{Node: c.Node, Decompress: decompress, MemoryBytes: memory.Requests(letterindex.MemoryBytes)})
 	c.Shares.Start(sharecalls.Parts{
 		Node:             c.Node,
 		Coordinator:      c.Groups,
 		Replica:          sharecalls.Local(c.Node.Partition),
 		AuthorizeLetters: c.Server.AuthorizeDeadLetters,
 		WriteLetters:     c.Node.DeadLetters().WriteFailures,
-		Decompress: func(b []byte, h batch.Header, use func(plain []byte) error) error {
-			return c.Server.Decompressors.Decompress(nil, b, h, use)
-		},
+		Decompress:       decompress,
 	})
 }
 
@@ -314,6 +322,7 @@ func (c *Core) Abort() {
 // Close closes the coordinators, their calls, the mover and then the node. Serve must have
 // returned.
 func (c *Core) Close() error {
+	c.Letters.Close()
 	c.Shares.Close()
 	c.Transactions.Close()
 	c.Groups.Close()

@@ -10,6 +10,7 @@ const (
 	Transactions Kind = 7
 	Shares       Kind = 8
 	Members      Kind = 9
+	Letters      Kind = 17
 )
 
 // kinds has the heading under which docs/design/formats.md describes each Kind.
@@ -18,4 +19,5 @@ var kinds = map[Kind]string{
 	Transactions: "Transaction calls",
 	Shares:       "Share group calls",
 	Members:      "Reservations of members",
+	Letters:      "Dead-letter calls",
 }

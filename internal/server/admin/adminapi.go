@@ -93,6 +93,8 @@ func (h *Handler) operationTable(c *request.Call) []operation {
 		serve(adminapi.CancelHandovers, changes, acl.Alter, mirrors{h, c}.cancelHandovers),
 		serve(adminapi.ListHolds, queues, noClusterRight, heldKeys{h, c}.list),
 		serve(adminapi.ResolveHolds, queues, noClusterRight, heldKeys{h, c}.resolve),
+		serve(adminapi.LookUpLetters, queues, noClusterRight, letterStates{h, c}.lookUp),
+		serve(adminapi.CountLetters, queues, noClusterRight, letterStates{h, c}.count),
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/consumergroup/letterindex"
 	"github.com/oncemq/oncemq/internal/consumergroup/sharemembers"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/audit"
@@ -58,6 +59,8 @@ type Config struct {
 	Settings *settings.Values
 	// ShareMembers reserves the members of share groups for last attempts. Default: on this node alone.
 	ShareMembers *sharemembers.Table
+	// Letters knows what has become of dead letters. Default: clients read the logs themselves.
+	Letters *letterindex.Service
 	// NoFollowerFetching is replica.selector.class=LeaderSelector: the partitions that this node
 	// leads send no consumer to a follower.
 	NoFollowerFetching bool
