@@ -37,12 +37,12 @@ func TestShareGroupGetsTheEffectiveValuesOfItsSource(t *testing.T) {
 		q := queue.Queue{Client: source.Client, Group: "jobs", Now: time.Now}
 		created, err := q.Create(t.Context(), queue.Spec{Topics: []string{"pay"}})
 		source.must(err)
-		if warnings := strings.Join(q.Warnings, "\n"); len(created.Set) != 6 || !strings.Contains(warnings, "may have skipped the records") {
-			t.Errorf("the queue has set %v with the warnings %q, want six configs and a warning of skipped records", created.Set, warnings)
+		if warnings := strings.Join(q.Warnings, "\n"); len(created.Set) != 7 || !strings.Contains(warnings, "may have skipped the records") {
+			t.Errorf("the queue has set %v with the warnings %q, want seven configs and a warning of skipped records", created.Set, warnings)
 		}
 		w.wantPromotionSucceeds(w.config(source, standby))
 		standby.wantGroupConfigs("jobs", "errors.deadletterqueue.copy.record.enable=true", "errors.deadletterqueue.topic.name=dlq.jobs",
-			readsEarliest, "share.delivery.count.limit=10", "share.isolation.level=read_committed", "share.retry.backoff.ms=5000")
+			readsEarliest, "share.delivery.count.limit=10", "share.isolation.level=read_committed", "share.retry.backoff.ms=5000", "share.retry.topics=pay")
 	})
 }
 

@@ -218,7 +218,7 @@ func TestSwitchOverRepeatsNoRetry(t *testing.T) {
 
 		summary, err := standby.retryDeadLetters()
 		w.must(err)
-		wantText(t, "summary", summary, "retried 1 dead letter; 3 retried earlier, 0 skipped")
+		wantText(t, "summary", summary, "retried 1 dead letter; 3 retried earlier, 0 not possible")
 		if got, want := standby.workOn("retry.jobs", nil), "0#2 3#1"; got != want {
 			t.Errorf("retries on the standby = %q, want %q", got, want)
 		}

@@ -115,7 +115,7 @@ func (c *console) checkQueue() {
 	c.mentions("dialog .result", "do not subscribe to retry.chargers")
 	c.inspect("retry-record")
 	c.Click("dialog button", "Close")
-	c.shows(column("#dead-letters", 5), "Retry", "Retried")
+	c.shows(column("#dead-letters", 5), "Retry Skip", "Retried")
 	c.inspectPart("failed-records", "#dead-letters")
 
 	c.Click("#dead-letters button", "Retry all")
@@ -123,7 +123,22 @@ func (c *console) checkQueue() {
 	c.mentions("dialog .result", "Retried 1 record. 1 had been retried before. 1 came from charges.")
 	c.Click("dialog button", "Close")
 	c.shows(column("#dead-letters", 5), "Retried", "Retried")
+
+	c.produce(&kgo.Record{Topic: "charges", Value: []byte("declined")})
+	fetches := member.PollFetches(c.ctx)
+	noError(c.t, fetches.Err())
+	member.MarkAcks(kgo.AckReject, fetches.Records()...)
+	noError(c.t, member.FlushAcks(c.ctx))
 	member.Close()
+
+	c.visit("groups")
+	c.mentions("#groups", "1 open")
+	c.Click("#groups a", "chargers")
+	c.mentions("#summary", "Open dead letters")
+	c.Click("#dead-letters button", "Skip")
+	c.inspect("skip-record")
+	c.submit("Skip")
+	c.shows(column("#dead-letters", 5), "Skipped", "Retried", "Retried")
 
 	c.visit("topics/dlq.chargers/conflicts")
 	c.mentions("#conflict-list", "Dead letters are not conflicts")

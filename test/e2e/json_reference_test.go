@@ -52,6 +52,7 @@ var jsonOutputs = []jsonOutput{
 	{"group reset", "adminclient.ResetPartition", ""},
 	{"group resume", "adminclient.Pause", ""},
 	{"group retry", "recordclient/queue.Letter", ""},
+	{"group skip", "recordclient/queue.Letter", ""},
 	{"mirror cancel", "mirror.Cancellation", ""},
 	{"mirror check", "mirror/preflight.Finding", ""},
 	{"mirror promote", "mirror.Report", ""},

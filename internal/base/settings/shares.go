@@ -17,6 +17,9 @@ const (
 	DeadLetterTopicSetting = "errors.deadletterqueue.topic.name"
 	// DeadLetterCopySetting puts a copy of each failed record into its dead letter.
 	DeadLetterCopySetting = "errors.deadletterqueue.copy.record.enable"
+	// RetryTopicsSetting lists the topics whose dead letters are retried without being named. It needs
+	// cluster version 6.
+	RetryTopicsSetting = "share.retry.topics"
 	// DeadLetterQueueSetting is the topic setting that admits such dead letters.
 	DeadLetterQueueSetting  = "errors.deadletterqueue.group.enable"
 	deadLetterPrefixSetting = "errors.deadletterqueue.topic.name.prefix"
@@ -62,6 +65,7 @@ type ShareOptions struct {
 	ReadCommitted   bool          // share.isolation.level
 	NoRenewal       bool          // share.renew.acknowledge.enable is false
 	DeadLetterTopic string        // errors.deadletterqueue.topic.name
+	RetryTopics     string        // share.retry.topics
 	CopyRecord      bool          // errors.deadletterqueue.copy.record.enable
 }
 
@@ -93,6 +97,8 @@ var shareOptionSettings = []Setting{
 		putDuration(func(v *Values) *time.Duration { return &v.Share.Backoff }, time.Millisecond)},
 	{ShareBackoffMaxSetting, integer, "300000", 1, math.MaxInt32, dynamic, "", "Limit up to which the delay of share.retry.backoff.ms doubles. At or below that setting, every delay is the same as the first.",
 		putDuration(func(v *Values) *time.Duration { return &v.Share.BackoffMax }, time.Millisecond)},
+	{RetryTopicsSetting, text, "", 0, 0, dynamic, "", "Topics whose dead letters `oncemq group retry --all` retries. `oncemq group create` adds its topics. A member can make a dead letter of a record from any topic that it may read, but cannot change this list. Empty: the topics to which all members subscribe, or without members, the group's only topic. It needs cluster version 6.",
+		putText},
 	{ShareFetchRecordsSetting, integer, "0", 0, math.MaxInt32, dynamic, "", "Maximum number of records that a member of a share group gets in one response, even if that splits a batch. A member has one response from each node at a time. 0: as many as the client asks for.",
 		putNumber(func(v *Values) *int { return &v.Share.FetchRecords })},
 }
@@ -187,6 +193,20 @@ func checkDeadLetterTopic(name string) error {
 	}
 	return checkTopicPrefix(name)
 }
+
+func checkTopicList(value string) error {
+	if len(value) > valueBytesMax {
+		return errTooLong
+	}
+	for name := range listItems(value) {
+		if checkTopicPrefix(name) != nil {
+			return errors.New("must be " + topicListAllowed)
+		}
+	}
+	return nil
+}
+
+const topicListAllowed = "topic names, separated by commas"
 
 // The numbers for share.auto.offset.reset that are not an age in milliseconds.
 const (

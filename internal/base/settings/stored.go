@@ -96,5 +96,5 @@ func (s Setting) NeedsVersion6(value string) bool {
 	case ShareDeliveriesSetting:
 		return value == "-1"
 	}
-	return s.Name == ShareOrderSetting || s.Name == SharePausedSetting
+	return s.Name == ShareOrderSetting || s.Name == SharePausedSetting || s.Name == RetryTopicsSetting
 }

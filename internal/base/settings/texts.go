@@ -13,6 +13,7 @@ var texts = map[string]textSetting{
 	deadLetterPrefixSetting: {topicNameAllowed, checkTopicPrefix, func(v *Values) *string { return &v.DeadLetterPrefix }},
 	DeadLetterTopicSetting:  {"a topic name that does not start with two underscores", checkDeadLetterTopic, func(v *Values) *string { return &v.Share.DeadLetterTopic }},
 	keyHeaderSetting:        {keyHeaderAllowed, checkKeyHeader, func(v *Values) *string { return &v.Keys.Header }},
+	RetryTopicsSetting:      {topicListAllowed, checkTopicList, func(v *Values) *string { return &v.Share.RetryTopics }},
 	superUsers:              {"principals such as User:alice", checkSuperUsers, func(v *Values) *string { return &v.SuperUsers }},
 }
 

@@ -37,6 +37,7 @@ var clientCommandLines = []string{
 	"group config w",
 	"group create w --share --topic keyed",
 	"group retry w --all",
+	"group skip w --all --yes",
 	"group list",
 	"group describe g",
 	"group reset g --topic keyed --to beginning --execute",

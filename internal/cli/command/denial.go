@@ -62,7 +62,7 @@ func rightsOf(path string) rights {
 		return rights{group: "--operation describe,alter_configs"}
 	case "group alter":
 		return rights{topic: "--operation write", group: "--operation alter_configs"}
-	case "group create", "group retry":
+	case "group create", "group retry", "group skip":
 		return rights{}
 	case "transaction list", "transaction describe":
 		return rights{transactionalID: "--operation describe"}

@@ -50,7 +50,7 @@ func TestHeldKeysAreDescribedAndFailAWorkerThatIsToEnd(t *testing.T) {
 		q.sendKeyed("eve2", "ann4")
 
 		q.want("consume t --share-group w -e", 1, "^eve2\n", "share group w has 2 held keys with 5 records unfinished; see `oncemq group describe w`")
-		q.want("group describe w", 0, `^w: share group, ordered by key, Empty, 0 members, coordinator 1, lag 5, 2 held keys`,
+		q.want("group describe w", 0, `^w: share group, ordered by key, Empty, 0 members, coordinator 1, lag 5, 2 open dead letters, 2 held keys`,
 			`HELD +BLOCKED\n`, `\nt +0 +0 +6 +5 +0 +0 +2 +3\n`,
 			`HELD KEY +RECORD +ATTEMPTS +WAITING\nann +t:0:0 +1 +3\n"?bob\\x1b"? +t:0:3 +1 +0\n`, "`oncemq group retry w RECORD`")
 		q.want("group describe w --held 1", 0, `t:0:0 +1 +3\nand 1 more, which --held 2 lists\n`)

@@ -143,7 +143,7 @@ func TestGroupCreateMakesAQueueAndCanBeRepeated(t *testing.T) {
 		defer member.Close()
 		q.pause(time.Second)
 		q.want(createQueue+" --topic u --json", 0, "the workers do not subscribe to retry.w", "needs READ on u, or",
-			`"subscribe":\["t","u","retry.w"\]`, `"created":false,"created_topics":\[\],"set":{}`, `"new_positions":1`)
+			`"subscribe":\["t","u","retry.w"\]`, `"created":false,"ordered":false,"created_topics":\[\],"set":{"share.retry.topics":"t,u"}`, `"new_positions":1`)
 		q.want("group describe w --json", 0, `"topic":"t","partition":0,"committed_offset":5`, `"topic":"u","partition":0,"committed_offset":0`)
 	})
 }
@@ -318,7 +318,7 @@ func TestRetryGivesEachDeadLetterToItsGroupOnce(t *testing.T) {
 		q.want("group retry w", exitUsage, "either positions or --all")
 		q.want("group retry w 1", exitUsage, "PARTITION:OFFSET")
 		q.want("group retry w --all --dry-run", 0, `0:1 +t/0 @ 1 +b +rejected +1 +failed`, "3 dead letters can be retried")
-		q.want("group retry w 0:1 0:3 1:0", exitFailure, "the group has no workers", `0:1 .* retried\n`, "cannot retry 0:3", "cannot retry 1:0", "2 skipped")
+		q.want("group retry w 0:1 0:3 1:0", exitFailure, "the group has no workers", `0:1 .* retried\n`, "cannot retry 0:3", "cannot retry 1:0", "2 not possible")
 		q.want("group retry w 0:1", 0, `0:1 .* retried earlier\n`)
 
 		var runs []*runningCommand
@@ -404,25 +404,27 @@ func TestForcedRetrySendsATrimmedRetryAgain(t *testing.T) {
 	})
 }
 
+// A queue from before cluster version 6 has no list of its topics.
 func TestRetryOfAllSkipsTopicsThatTheWorkersDoNotRead(t *testing.T) {
 	inQueueTest(t, 1, func(q queueTest) {
 		q.want(createQueue, 0)
+		q.want("group alter w --delete-config share.retry.topics", 0)
 		q.want("topic create own", 0)
 		q.store(payment("a"), payment("b"), &kgo.Record{Topic: "own", Value: []byte("forged")})
 		q.work("w", "t", 2, kgo.AckReject)
 		q.work("w", "own", 1, kgo.AckReject)
-		q.want("group retry w --all", exitFailure, "retried 0 dead letters; 0 retried earlier, 3 skipped")
+		q.want("group retry w --all", exitFailure, "retried 0 dead letters; 0 retried earlier, 3 not possible")
 
 		worker := q.member(1)
 		defer worker.Close()
 		intruder, _ := newClient(q.T, kgo.SeedBrokers(q.cluster.Addr(1)), kgo.Dialer(q.dial), kgo.ShareGroup("w"), kgo.ConsumeTopics("t", "own"))
 		defer intruder.Close()
 		q.pause(time.Second)
-		q.want("group retry w --all", exitFailure, `0:2 +own/0 .* other_topic\n`, "1 skipped; 2 from t\n")
+		q.want("group retry w --all", exitFailure, `0:2 +own/0 .* other_topic\n`, "1 not possible; 2 from t\n")
 
 		q.want("group retry w 0:2 --topic own", exitUsage, "--topic requires --all")
 		q.want("group retry w --all --topic t", 0, "left out 1 dead letter from other topics")
-		q.want("group retry w --all --topic own", 0, "0 skipped; 1 from own\n")
+		q.want("group retry w --all --topic own", 0, "0 not possible; 1 from own\n")
 	})
 }
 
@@ -443,8 +445,8 @@ func TestRetryTakesOnlyTheGroupsOwnWholeRecords(t *testing.T) {
 		q.work("w", "t", 1, kgo.AckReject)
 
 		q.want("group retry w 0:4", exitFailure, `belongs to the group "other"`)
-		q.want("group retry w --all", 0, "retried 4 dead letters; 0 retried earlier, 1 skipped",
-			"left out 4 records in dlq.all", "warning: skipped 1 dead letter without a copy")
+		q.want("group retry w --all", 0, "retried 4 dead letters; 0 retried earlier, 1 not possible",
+			"left out 4 records in dlq.all", "warning: left out 1 dead letter without a copy")
 		q.want("group retry w 0:8", exitFailure, "cannot retry 0:8: the dead letter has no copy of its record: the group did not have")
 		q.work("other", "retry.other", 0, kgo.AckAccept)
 

@@ -185,10 +185,12 @@ func scrapeAllMetrics(t *testing.T) (scrape string) {
 		if err := client.ProduceSync(ctx, &kgo.Record{Topic: "keys", Key: []byte("a")}).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
+		run("group create workers --share --topic keys -b", addr)
 		run("consume keys --share-group workers -e -b", addr)
 		awaitMetadata(ctx, t, admin, func(kadm.Metadata) bool {
 			_, scrape = get(t, "http://"+httpAddr+"/metrics")
-			return strings.Contains(scrape, "\noncemq_dedup_keys{") && strings.Contains(scrape, "\noncemq_share_group_lag{")
+			return strings.Contains(scrape, "\noncemq_dedup_keys{") && strings.Contains(scrape, "\noncemq_share_group_lag{") &&
+				strings.Contains(scrape, "\noncemq_share_group_open_dead_letters{")
 		})
 	}, "offsets.topic.num.partitions=1")
 	return scrape

@@ -20,7 +20,7 @@ func checkDefaultMetrics(t *testing.T, scrape string) {
 		return all
 	}
 	optional := regexp.MustCompile(`^oncemq_(mirror_|outbox_|tls_|cluster_secret_|audit_|dedup_keys$|dedup_records_|dedup_effective_window_|` +
-		`share_group_(lag|locked_|held_|blocked_|stopped|delayed_|oldest_|waiting_|records_))`)
+		`share_group_(lag|locked_|held_|blocked_|stopped|delayed_|oldest_|open_|waiting_|records_))`)
 	want := slices.DeleteFunc(names("[|] `", string(page)), optional.MatchString)
 	if got := names("# HELP ", scrape); !slices.Equal(got, want) {
 		t.Errorf("metrics without optional features = %v, want %v", got, want)

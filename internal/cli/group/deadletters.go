@@ -11,12 +11,40 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/recordclient/queue"
 )
 
-// This file holds the warnings about a share group's dead letters.
+// This file holds the notes and warnings about a share group's dead letters.
+
+// openLettersNote returns what follows a share group's lag, so that a queue with failures does not look
+// finished.
+func openLettersNote(g *adminclient.Group) string {
+	switch {
+	case g.OpenUnknown:
+		return ", ? open dead letters"
+	case g.Open != nil && *g.Open > 0:
+		return ", " + humanize.Count(*g.Open, "open dead letter")
+	}
+	return ""
+}
+
+// addOpenLetters counts the open dead letters of the listed share groups.
+func addOpenLetters(ctx context.Context, c *cmdutil.Connection, list []adminclient.ListedGroup) {
+	var names []string
+	for _, g := range list {
+		if g.Type == adminclient.ShareType {
+			names = append(names, g.Group)
+		}
+	}
+
+	counted := c.CountLetters(ctx, names)
+	for i, g := range list {
+		list[i].OpenLetters = counted[g.Group]
+	}
+}
 
 // deadLetterProblems returns why a topic would not take a group's dead letters, by the rules of
 // package deadletter. Nothing else shows that before records fail. It skips the checks whose requests

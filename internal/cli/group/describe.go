@@ -62,6 +62,9 @@ A share group has these columns instead, and a table of its members:
                          "oncemq group retry" or "oncemq group skip"; shown only if there are any.
   BLOCKED                Records that wait behind those failed ones.
 
+The first line also counts the open dead letters, which are neither retried nor skipped, and are no
+part of the lag.
+
 Only OnceMQ reports the columns after LAG. In JSON, START is committed_offset. A line that begins with
 "delivery has stopped" says why the group, or some partitions, get no new records.
 
@@ -216,7 +219,7 @@ func printShareGroup(out *bufio.Writer, g *adminclient.Group) {
 	}
 	members := humanize.Count(int64(len(g.Members)), "member")
 	_ = escape.Linef(out, "%s: %s, %s, %s, coordinator %d, %s",
-		escape.Name(g.Group), shareKind(g), g.State, members, g.Coordinator, lagText+heldNote(g)+hiddenNote(g))
+		escape.Name(g.Group), shareKind(g), g.State, members, g.Coordinator, lagText+openLettersNote(g)+heldNote(g)+hiddenNote(g))
 	printStops(out, g)
 
 	if len(g.Partitions) > 0 {

@@ -36,7 +36,7 @@ A killed consumer remains a member until its session times out, after 45 s with 
 	}
 	return cmdutil.WithSubcommands(cmd, listCommand(), withGroupFlag(describeCommand()), withGroupFlag(resetCommand()),
 		withGroupFlag(deleteCommand()), withGroupFlag(configCommand()), withGroupFlag(alterCommand()),
-		withGroupFlag(createCommand()), withGroupFlag(pauseCommand()), withGroupFlag(resumeCommand()), retryCommand())
+		withGroupFlag(createCommand()), withGroupFlag(pauseCommand()), withGroupFlag(resumeCommand()), retryCommand(), skipCommand())
 }
 
 // withGroupFlag lets --group stand for the arguments of cmd, as in Kafka's tools.

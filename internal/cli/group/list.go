@@ -42,6 +42,9 @@ func listCommand() *cobra.Command {
              do not expire by default; "oncemq group delete --idle" deletes abandoned groups. Only
              OnceMQ reports it, from cluster version 6.
 
+If there are queues with dead-letter topics, OPEN DEAD LETTERS counts their failed records that are
+neither retried nor skipped.
+
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq group list
   # groups without members
@@ -98,6 +101,7 @@ func (o listOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connec
 	// An idle group has no members to count, and there can be very many of those.
 	isIdle := func(g adminclient.ListedGroup) bool { return g.Idle != nil && *g.Idle > 0 }
 	described := c.GroupMembers(ctx, adminclient.ByCoordinator(slices.DeleteFunc(slices.Clone(list), isIdle)))
+	addOpenLetters(ctx, c, list)
 	if ctx.Err() != nil {
 		return cmdutil.ErrInterrupted
 	}
@@ -118,9 +122,20 @@ func printGroups(env cmdutil.Env, list []adminclient.ListedGroup, asJSON bool) e
 	if asJSON || len(list) == 0 {
 		return cmdutil.PrintJSON(env.Out, list...)
 	}
-	t := cmdutil.NewTable("GROUP", "STATE", "PROTOCOL", "MEMBERS", "TYPE", "IDLE")
+
+	columns := []any{"GROUP", "STATE", "PROTOCOL", "MEMBERS", "TYPE", "IDLE"}
+	if slices.ContainsFunc(list, func(g adminclient.ListedGroup) bool { return g.Open != nil || g.OpenUnknown }) {
+		columns = append(columns, "OPEN DEAD LETTERS")
+	}
+
+	t := cmdutil.NewTable(columns...)
 	for _, g := range list {
-		t.Add(g.Group, g.State, cmp.Or(g.ProtocolType, "-"), cmdutil.NumberOr(g.Members, "?"), g.Type, formatIdle(g.Idle))
+		open := cmdutil.NumberOr(g.Open, "-")
+		if g.OpenUnknown {
+			open = "?"
+		}
+		cells := []any{g.Group, g.State, cmp.Or(g.ProtocolType, "-"), cmdutil.NumberOr(g.Members, "?"), g.Type, formatIdle(g.Idle), open}
+		t.Add(cells[:len(columns)]...)
 	}
 	return t.Print(env.Out)
 }

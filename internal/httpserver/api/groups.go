@@ -27,6 +27,7 @@ func groupRoutes() []route {
 		{http.MethodGet, "/v1/groups/{group}/holds", []string{"group", "from", "limit"}, withOwnClient(listHeldKeys)},
 		{http.MethodGet, "/v1/groups/{group}/dead-letters", []string{"group", "before", "limit"}, withOwnClient(listDeadLetters)},
 		{http.MethodPost, "/v1/groups/{group}/retry", []string{"group"}, withOwnClient(retryDeadLetters)},
+		{http.MethodPost, "/v1/groups/{group}/skip", []string{"group"}, withOwnClient(skipDeadLetters)},
 	}
 }
 

@@ -77,6 +77,7 @@ func listGroups(c *call) (any, error) {
 		}
 		row := listedGroup{ListedGroup: g.listed, Lag: g.Lag, Missed: g.Missed, Locked: g.Locked, DeadLetters: g.DeadLetters, Delayed: g.Delayed}
 		row.Held, row.Stops = g.Held, g.Stops
+		row.OpenLetters = g.OpenLetters
 		row.HiddenTopics = g.HiddenTopics && !ofTopic
 		if g.err == nil {
 			row.Members, row.Committed = new(len(g.Members)), sumCommittedOffsets(g.Group, scan.leaders.Topics)

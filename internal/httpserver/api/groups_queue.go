@@ -14,7 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
-// This file has the routes of a share group as a queue: its creation, its dead letters and their retry.
+// This file has the routes of a share group as a queue: its creation, its dead letters, and their
+// retry or skip.
 
 // queue returns a group for package queue. None of its steps is optional, as in a reset.
 func (c *call) queue(group string) *queue.Queue {
@@ -99,51 +100,75 @@ func listDeadLetters(c *call) (any, error) {
 }
 
 func retryDeadLetters(c *call) (any, error) {
+	tally, warnings, err := c.settleLetters(false)
+	return struct {
+		Retried  int64            `json:"retried"`
+		Earlier  int64            `json:"already_retried"`
+		Skipped  int64            `json:"already_skipped,omitempty"`
+		Topics   map[string]int64 `json:"topics,omitempty"`
+		Warnings []string         `json:"warnings,omitempty"`
+	}{tally.Due, tally.Retried, tally.Skipped, tally.Topics, warnings}, err
+}
+
+func skipDeadLetters(c *call) (any, error) {
+	tally, warnings, err := c.settleLetters(true)
+	return struct {
+		Skipped  int64            `json:"skipped"`
+		Earlier  int64            `json:"already_skipped"`
+		Retried  int64            `json:"already_retried"`
+		Topics   map[string]int64 `json:"topics,omitempty"`
+		Warnings []string         `json:"warnings,omitempty"`
+	}{tally.Due, tally.Skipped, tally.Retried, tally.Topics, warnings}, err
+}
+
+// settleLetters retries or skips what the request selects. It returns the counts and the warnings.
+func (c *call) settleLetters(skip bool) (tally queue.Tally, _ []string, _ error) {
 	group, err := c.name("group")
 	if err != nil {
-		return nil, err
-	}
-	if err := c.authorize(kmsg.Produce, acl.Write, acl.Topic(queue.RetryTopic(group))); err != nil {
-		return nil, err
+		return tally, nil, err
 	}
 	selected, err := c.selectedLetters()
 	if err != nil {
-		return nil, err
+		return tally, nil, err
 	}
 
-	// A retry holds copies of a record, which can exceed every budget.
-	if err := c.await(c.api.retries, 1); err != nil {
-		return nil, err
+	// The retry of a dead letter holds copies of its record, which can exceed every budget. Only a caller
+	// that may retry can keep the others waiting for that.
+	if !skip && (selected.All() || len(selected.Positions) > 0) {
+		if err := c.authorize(kmsg.Produce, acl.Write, acl.Topic(queue.RetryTopic(group))); err != nil {
+			return tally, nil, err
+		}
+		if err := c.await(c.api.retries, 1); err != nil {
+			return tally, nil, err
+		}
 	}
 
-	var tally queue.Tally
-	var skipped adminclient.Failures
 	q := c.queue(group)
-	err = q.Retry(c.ctx, selected, func(letter queue.Letter) {
+	settle, verb, code := q.Retry, "retry", "NOT_RETRIED"
+	if skip {
+		settle, verb, code = q.Skip, "skip", "NOT_SKIPPED"
+	}
+
+	tally.Skip = skip
+	var failed adminclient.Failures
+	err = settle(c.ctx, selected, func(letter queue.Letter) {
 		tally.Add(letter)
 		if selected.Fails(letter) {
-			skipped.Add(errors.New(letter.Problem), "cannot retry %s", letter.Position)
+			failed.Add(errors.New(letter.Problem), "cannot %s %s", verb, letter.Position)
 		}
 	})
 
 	switch {
 	case err != nil && !tally.Empty():
-		return nil, queueError(fmt.Errorf("%w; it is safe to repeat the request, which has %v", err, tally))
-	case err != nil:
-		return nil, queueError(err)
-	case skipped.Err() != nil:
-		lines := append(warnings(skipped.Summary()), q.Warnings...)
-		return nil, newError(http.StatusUnprocessableEntity, "NOT_RETRIED", "%v: %s", tally, strings.Join(lines, "; "))
+		err = fmt.Errorf("%w; it is safe to repeat the request, which has %v", err, tally)
+	case err == nil && failed.Err() != nil:
+		lines := append(warnings(failed.Summary()), q.Warnings...)
+		err = newError(http.StatusUnprocessableEntity, code, "%v: %s", tally, strings.Join(lines, "; "))
 	}
-	return struct {
-		Retried  int64            `json:"retried"`
-		Earlier  int64            `json:"already_retried"`
-		Topics   map[string]int64 `json:"topics,omitempty"`
-		Warnings []string         `json:"warnings,omitempty"`
-	}{tally.Due, tally.Earlier, tally.Topics, q.Warnings}, nil
+	return tally, q.Warnings, queueError(err)
 }
 
-// selectedLetters reads the body of a retry.
+// selectedLetters reads the body of a retry or a skip.
 func (c *call) selectedLetters() (queue.Selection, error) {
 	var body struct {
 		Positions []string `json:"positions"`
@@ -163,11 +188,9 @@ func (c *call) selectedLetters() (queue.Selection, error) {
 
 	selected := queue.Selection{Topics: body.Topics, Force: body.Force}
 	for _, text := range body.Positions {
-		at, err := queue.ParsePosition(text)
-		if err != nil {
+		if err := selected.Add(text); err != nil {
 			return selected, queueError(err)
 		}
-		selected.Positions = append(selected.Positions, at)
 	}
 	return selected, nil
 }

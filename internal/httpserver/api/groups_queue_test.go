@@ -106,6 +106,19 @@ func TestQueueIsCreatedListedAndRetried(t *testing.T) {
 		t.Errorf("dead letters = %s, want 8 new ones that have not been retried", got)
 	}
 
+	c.do(t, "POST", "/v1/groups/safe/skip", `{"positions":["0:4","0:99"]}`).wantError(t, 422, "NOT_SKIPPED")
+	for _, path := range []string{"/v1/groups/safe", "/v1/groups?search=safe"} {
+		if got := c.do(t, "GET", path, ""); !strings.Contains(string(got.body), `"open_dead_letters":7`) {
+			t.Errorf("GET %s = %s, want 7 open dead letters", path, got.body)
+		}
+	}
+	if got := c.do(t, "POST", "/v1/groups/safe/skip", `{"all":true}`); !strings.HasPrefix(string(got.body), `{"skipped":7,"already_skipped":1,"already_retried":8,`) {
+		t.Errorf("skip of all = %s, want 7 more to be skipped", got.body)
+	}
+	if got := strings.Join(c.awaitLetters(t, "safe", 16), " "); strings.Count(got, "skipped") != 8 {
+		t.Errorf("dead letters = %s, want 8 that are skipped", got)
+	}
+
 	if _, err := kadm.NewClient(c.client(t)).DeleteTopic(testContext(t), "retry.safe"); err != nil {
 		t.Fatal(err)
 	}

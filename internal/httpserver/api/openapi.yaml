@@ -287,11 +287,12 @@ paths:
   /v1/groups/{group}/dead-letters:
     get:
       operationId: listDeadLetters
-      summary: A share group's failed records, and whether they have been retried
+      summary: A share group's failed records, and whether they have been retried or skipped
       description: |
         Needs DESCRIBE and DESCRIBE_CONFIGS on the group, and READ on its dead-letter topic. The list has
-        one partition of that topic after another, each with its newest dead letter first. For their
-        status the node reads all of `retry.GROUP`. Without READ on that topic, they are `uncertain`.
+        one partition of that topic after another, each with its newest dead letter first. Their status
+        also needs DESCRIBE on `retry.GROUP`, and READ on it once it is trimmed or below cluster version 6.
+        Without that, the open ones are `uncertain`.
       parameters:
         - $ref: "#/components/parameters/group"
         - $ref: "#/components/parameters/groupName"
@@ -308,14 +309,30 @@ paths:
       description: |
         As `oncemq group retry`, and needs the same rights. Each dead letter is retried once, so it is
         safe to repeat the request after any error. If a selected one cannot be retried, the others
-        still are, and the response is 422 NOT_RETRIED. With `all`, one without its record causes only a
-        warning. Nothing is retried after 409 UNSUITABLE_FOR_QUEUE.
+        still are, and the response is 422 NOT_RETRIED. With `all`, one without its record or its hold
+        causes only a warning. Except for the positions of held keys, it always needs WRITE on `retry.GROUP`.
       parameters:
         - $ref: "#/components/parameters/group"
         - $ref: "#/components/parameters/groupName"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/RetryRequest"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/RetryResult"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/groups/{group}/skip:
+    post:
+      operationId: skipDeadLetters
+      summary: Dismiss failed records of a share group
+      description: |
+        As `oncemq group skip`, and needs the same rights. A held key continues with its next record. It
+        is safe to repeat the request after any error. If a selected record cannot be skipped, the others
+        still are, and the response is 422 NOT_SKIPPED.
+      parameters:
+        - $ref: "#/components/parameters/group"
+        - $ref: "#/components/parameters/groupName"
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/SkipRequest"}}}}
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/SkipResult"}}}}
         default: {$ref: "#/components/responses/Error"}
 
   /v1/groups/{group}/records:
@@ -1202,6 +1219,8 @@ components:
               missed: {type: integer, format: int64, nullable: true, description: Records that were deleted before the group committed them.}
               locked: {$ref: "#/components/schemas/Locked"}
               waiting_dead_letters: {$ref: "#/components/schemas/WaitingDeadLetters"}
+              open_dead_letters: {$ref: "#/components/schemas/OpenDeadLetters"}
+              open_dead_letters_unknown: {$ref: "#/components/schemas/OpenDeadLettersUnknown"}
               delayed: {$ref: "#/components/schemas/Delayed"}
               held_keys: {$ref: "#/components/schemas/HeldKeys"}
               stopped_partitions: {$ref: "#/components/schemas/StoppedPartitions"}
@@ -1213,6 +1232,8 @@ components:
     Idle: {type: integer, format: int64, nullable: true, description: "How long a consumer group has had no member and no commit, in milliseconds. Null for a share group, and below cluster version 6."}
     Locked: {type: integer, format: int64, description: "Only for a share group, if it is known. The part of the lag that is locked to members."}
     WaitingDeadLetters: {type: integer, format: int64, description: "Only for a share group, if it is known. The part of the lag that has failed, and waits for its dead letters."}
+    OpenDeadLetters: {type: integer, format: int64, description: "A share group's dead letters that are neither retried nor skipped, from all its topics. They are no part of the lag. Absent without a dead-letter topic, on a standby, and below cluster version 6."}
+    OpenDeadLettersUnknown: {type: boolean, description: "Present and true if `open_dead_letters` is absent because a leader has not told it."}
     Delayed: {type: integer, format: int64, description: "Only for a share group, if it is not 0. The part of the lag that waits for its next attempt."}
     HeldKeys: {type: integer, format: int64, description: "Only for an ordered queue, if it is not 0. The keys whose oldest record has failed, and waits for a retry or a skip."}
     Blocked: {type: integer, format: int64, description: "Only for an ordered queue, if it is not 0. The part of the lag that waits behind the failed records of held keys."}
@@ -1247,6 +1268,8 @@ components:
         missed: {type: integer, format: int64, nullable: true, description: The sum over all pages. Null for a share group.}
         locked: {$ref: "#/components/schemas/Locked"}
         waiting_dead_letters: {$ref: "#/components/schemas/WaitingDeadLetters"}
+        open_dead_letters: {$ref: "#/components/schemas/OpenDeadLetters"}
+        open_dead_letters_unknown: {$ref: "#/components/schemas/OpenDeadLettersUnknown"}
         delayed: {$ref: "#/components/schemas/Delayed"}
         ordered: {type: boolean, description: "Present and true if a share group has partitions and share.order=key."}
         paused: {type: boolean, description: "Present and true if a share group has partitions and is paused."}
@@ -1391,7 +1414,7 @@ components:
       required: [position, status, sent, topic, partition, offset, reason, attempts, failed_again, ts]
       properties:
         position: {type: string, description: "`PARTITION:OFFSET` in the dead-letter topic, which has the whole record."}
-        status: {type: string, enum: [failed, retried, uncertain, no_record], description: "`uncertain` means that the retry topic is trimmed or cannot be read."}
+        status: {type: string, enum: [failed, retried, skipped, uncertain, no_record, not_held, not_found], description: "`uncertain` means that the retry topic is trimmed or cannot be read, `not_held` that a later dead letter stands for the held key, and `not_found` that the dead letter has just been deleted."}
         sent: {type: boolean, description: Always false in a list.}
         problem: {type: string, description: Why it cannot be retried.}
         topic: {type: string, description: "With `partition` and `offset`, where the record was before its first failure."}
@@ -1401,6 +1424,7 @@ components:
         idempotency_key: {$ref: "#/components/schemas/Bytes"}
         reason: {type: string, enum: [rejected, exhausted]}
         attempts: {type: integer, format: int32, description: The deliveries since the record was produced or last retried.}
+        holds_key: {type: boolean, description: "Present and true if the failure has held the record's key in an ordered queue."}
         failed_again: {type: boolean, description: Whether it is a retry that has failed.}
         ts: {type: integer, format: int64, description: "When the dead letter was written, in Unix milliseconds."}
       description: "`idempotency_key` is the record's header `idempotency-key`. It and `key` are absent if they are empty or have more than 256 bytes."
@@ -1408,17 +1432,36 @@ components:
       type: object
       description: Either `positions` or `all` is required.
       properties:
-        positions: {type: array, maxItems: 1000, items: {type: string}}
+        positions: {$ref: "#/components/schemas/FailedPositions"}
         all: {type: boolean}
-        topics: {type: array, items: {type: string}, description: "With `all`, retry only the records from these topics. By default, a record must be from a topic to which all workers subscribe, or without workers, from the group's only topic."}
-        force: {type: boolean, description: Also retry the dead letters whose status is `uncertain`.}
+        topics: {type: array, items: {type: string}, description: "With `all`, retry only the records from these topics. By default, a record that holds no key must be from a topic in the group's `share.retry.topics`."}
+        force: {type: boolean, description: "Also retry the dead letters whose status is `uncertain`, and the `positions` that are `skipped` and have held no key."}
     RetryResult:
       type: object
       required: [retried, already_retried]
       properties:
         retried: {type: integer, format: int64}
         already_retried: {type: integer, format: int64}
+        already_skipped: {type: integer, format: int64, description: Absent if there are none.}
         topics: {type: object, additionalProperties: {type: integer, format: int64}, description: The number of retried records from each topic. Absent if there are none.}
+        warnings: {$ref: "#/components/schemas/QueueWarnings"}
+    FailedPositions: {type: array, maxItems: 1000, items: {type: string}, description: "Each is the `PARTITION:OFFSET` of a dead letter, or the `TOPIC:PARTITION:OFFSET` of a record that holds its key."}
+    SkipRequest:
+      type: object
+      description: Either `positions` or `all` is required.
+      properties:
+        positions: {$ref: "#/components/schemas/FailedPositions"}
+        all: {type: boolean}
+        topics: {type: array, items: {type: string}, description: "With `all`, skip only the records from these topics."}
+        force: {type: boolean, description: Also close the dead letters whose partition does not know its held keys yet. Those keys stay held.}
+    SkipResult:
+      type: object
+      required: [skipped, already_skipped, already_retried]
+      properties:
+        skipped: {type: integer, format: int64}
+        already_skipped: {type: integer, format: int64}
+        already_retried: {type: integer, format: int64}
+        topics: {type: object, additionalProperties: {type: integer, format: int64}, description: The number of skipped records from each topic. Absent if there are none.}
         warnings: {$ref: "#/components/schemas/QueueWarnings"}
     ConsumedRecords:
       type: object

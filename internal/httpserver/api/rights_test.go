@@ -391,17 +391,23 @@ func (r *rightsTest) checkQueueRoutes(t *testing.T) []string {
 		reads: `"detail":"dead letters of group ` + group + `","records":1,"offsets":"0:0"`}
 	retries := acl.Topic("retry." + group)
 	retry := routeCase{route: "POST /v1/groups/{group}/retry", body: `{"all":true,"topics":["{topic}"]}`, shows: `"retried":1`,
-		needs: append(slices.Clone(toList), right{acl.DescribeConfigs, retries}, right{acl.Write, retries}, right{acl.Read, retries})}
+		needs: append(slices.Clone(toList), right{acl.DescribeConfigs, retries}, right{acl.Write, retries})}
+
+	skip := routeCase{route: "POST /v1/groups/{group}/skip", body: `{"positions":["0:1"]}`, shows: `"skipped":1`,
+		needs: append(slices.Clone(toList), right{acl.Write, acl.Topic("dlq." + group)})}
 
 	letter := &kgo.Record{Topic: "dlq." + group, Value: []byte(hiddenValue), Headers: []kgo.RecordHeader{
 		{Key: "__dlq.errors.topic", Value: []byte(hiddenTopic)}, {Key: "__dlq.errors.group", Value: []byte(group)}, {Key: "dead-letter-id", Value: []byte("1")},
 	}}
-	earlier := &kgo.Record{Topic: "retry." + group} // an empty topic is not read
-	must(t, r.kafka.ProduceSync(testContext(t), letter, earlier).FirstErr())
+	must(t, r.kafka.ProduceSync(testContext(t), letter).FirstErr())
 	for _, c := range []routeCase{list, retry} {
 		r.checkQueueRoute(t, func() string { return group }, func(string) routeCase { return c })
 	}
-	return append(r.checkFlowRoutes(t, group), create(group).route, list.route, retry.route)
+
+	second := &kgo.Record{Topic: letter.Topic, Value: letter.Value, Headers: append(letter.Headers[:2:2], kgo.RecordHeader{Key: "dead-letter-id", Value: []byte("2")})}
+	must(t, r.kafka.ProduceSync(testContext(t), second).FirstErr())
+	r.checkQueueRoute(t, func() string { return group }, func(string) routeCase { return skip })
+	return append(r.checkFlowRoutes(t, group), create(group).route, list.route, retry.route, skip.route)
 }
 
 func TestEveryRouteObeysACLs(t *testing.T) {

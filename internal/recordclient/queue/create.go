@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/kafka/letterlog"
 )
 
 // groupConfigs make ten attempts within about 20 minutes. The dead-letter topic is added to them. A group
@@ -202,6 +203,9 @@ func (q *Queue) plan(ctx context.Context, spec Spec) (p *plan, err error) {
 	if err := q.checkOwner(ctx, p, topics); err != nil {
 		return nil, err
 	}
+	if err := q.planRetryTopics(ctx, p, topics); err != nil {
+		return nil, err
+	}
 
 	if len(p.set) == 0 {
 		return p, nil
@@ -267,11 +271,11 @@ func (q *Queue) planRetries(ctx context.Context, p *plan) error {
 	if _, err := q.checkRetryTopic(ctx); err != nil {
 		return err
 	}
-	if p.positions[adminclient.TopicPartition{Topic: name, Partition: retryPartition}] {
+	if p.positions[adminclient.TopicPartition{Topic: name, Partition: letterlog.RetryPartition}] {
 		return nil
 	}
 
-	span, err := q.open(topic).span(ctx, retryPartition)
+	span, err := q.open(topic).span(ctx, letterlog.RetryPartition)
 	if err != nil || span.Next == span.Until {
 		return err
 	}
@@ -378,11 +382,11 @@ func (q *Queue) checkOwner(ctx context.Context, p *plan, sources []string) error
 	for _, m := range p.group.members {
 		topics = append(topics, m.Topics...)
 	}
-	return q.checkReadable(ctx, slices.Compact(slices.Sorted(slices.Values(topics))))
+	return q.checkRight(ctx, kmsg.ACLOperationRead, slices.Compact(slices.Sorted(slices.Values(topics))))
 }
 
-// checkReadable fails unless the caller has READ on topics, which need not exist.
-func (q *Queue) checkReadable(ctx context.Context, topics []string) error {
+// checkRight fails unless the caller has a right on topics, which need not exist.
+func (q *Queue) checkRight(ctx context.Context, op kmsg.ACLOperation, topics []string) error {
 	req := kmsg.NewPtrMetadataRequest()
 	req.IncludeTopicAuthorizedOperations = true
 	for _, name := range topics {
@@ -397,8 +401,8 @@ func (q *Queue) checkReadable(ctx context.Context, topics []string) error {
 	}
 
 	for _, topic := range resp.Topics {
-		if topic.Topic != nil && topic.AuthorizedOperations&(1<<kmsg.ACLOperationRead) == 0 {
-			return topicError(kerr.TopicAuthorizationFailed, kmsg.ACLOperationRead, *topic.Topic, "")
+		if topic.Topic != nil && topic.AuthorizedOperations&(1<<op) == 0 {
+			return topicError(kerr.TopicAuthorizationFailed, op, *topic.Topic, "")
 		}
 	}
 	return nil

@@ -2,7 +2,6 @@ package queue
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"fmt"
 	"iter"
 	"slices"
@@ -12,22 +11,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/kafka/letterlog"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
-// The headers that the broker adds to a dead letter; see docs/design/formats.md.
-const (
-	letterPrefix   = "__dlq.errors."
-	headerOmitted  = "oncemq.omitted"
-	originalPrefix = "oncemq.original."
-)
-
 // The headers that a retried record gets. The first is the ID of its dead letter, and the others say
 // where the record was before its first failure.
 const (
-	headerID        = "oncemq.retry.id"
+	headerID        = letterlog.HeaderRetryID
 	headerTopic     = "oncemq.retry.topic"
 	headerPartition = "oncemq.retry.partition"
 	headerOffset    = "oncemq.retry.offset"
@@ -50,8 +43,6 @@ func OriginOf(r *kgo.Record, keys wire.KeySource) (topic string, retried bool) {
 const (
 	// shownBytesMax limits each text of a Letter.
 	shownBytesMax = 256
-	// addedHeadersMax is more than the broker adds to a dead letter.
-	addedHeadersMax = 32
 	// offsetMax is the highest offset of a Position.
 	offsetMax = 1<<62 - 1
 )
@@ -78,29 +69,33 @@ func (p Position) String() string { return fmt.Sprintf("%d:%d", p.Partition, p.O
 // Status says whether a dead letter has been retried, or can be.
 type Status string
 
-// The values of Status. A Letter with any but the first two has a Problem.
+// The values of Status. A Letter with any but the first three has a Problem, and is open if it exists.
 const (
 	Failed    Status = "failed"
 	Retried   Status = "retried"
+	Skipped   Status = "skipped"
 	Uncertain Status = "uncertain"
 	NoRecord  Status = "no_record"
 	TooLarge  Status = "too_large"
 	// OtherTopic means that the record is from a topic that the group is not known to read.
 	OtherTopic Status = "other_topic"
+	// NotHeld means that the record does not hold its key, or no longer for this failure.
+	NotHeld Status = "not_held"
 	// NotFound means that the position has no dead letter of the group.
 	NotFound Status = "not_found"
 )
 
-// Letter describes a dead letter.
+// Letter describes a dead letter, or a held key that was selected without one.
 type Letter struct {
-	// Position is the dead letter's PARTITION:OFFSET in the dead-letter topic.
+	// Position is the dead letter's PARTITION:OFFSET in the dead-letter topic, or the TOPIC:PARTITION:OFFSET
+	// of a held key's record.
 	Position string `json:"position"`
-	// Status is "failed" until the record is "retried". It cannot be retried with "no_record",
-	// "too_large" or "not_found". It needs force with "uncertain", and its position or topic with
-	// "other_topic".
+	// Status is "failed" until the record is "retried" or "skipped". It cannot be retried with "no_record",
+	// "too_large", "not_held" or "not_found". It needs force with "uncertain", and its position or topic
+	// with "other_topic".
 	Status  Status `json:"status"`
-	Sent    bool   `json:"sent"`              // true if this run has retried it
-	Problem string `json:"problem,omitempty"` // why it cannot be retried
+	Sent    bool   `json:"sent"`              // true if this run has retried or skipped it
+	Problem string `json:"problem,omitempty"` // why it cannot be retried or skipped
 
 	// Topic is where the record was before its first failure. It is empty with "not_found".
 	Topic     string `json:"topic"`
@@ -111,80 +106,84 @@ type Letter struct {
 	// IdempotencyKey is the value of the record's header idempotency-key, likewise.
 	IdempotencyKey recordjson.Bytes `json:"idempotency_key,omitempty"`
 
-	// Reason is "rejected" by a worker, or "exhausted" after the last attempt.
+	// Reason is "rejected" by a worker, or "exhausted" after the last attempt. It is "held" for a held key.
 	Reason      string `json:"reason"`
 	Attempts    int    `json:"attempts"`     // the deliveries since it was produced or last retried
 	FailedAgain bool   `json:"failed_again"` // true if it is a retry that has failed
-	Time        int64  `json:"ts"`           // when the dead letter was written, in Unix milliseconds
+	Time        int64  `json:"ts"`           // when the dead letter was written, in Unix milliseconds, or 0
+	// HoldsKey is true if the failure has held the record's key in an ordered queue, and else absent.
+	HoldsKey bool `json:"holds_key,omitempty"`
 
-	id letterID
+	// id is zero for a held key without an open dead letter.
+	id letterlog.ID
+	// hold is valid with HoldsKey. Its topic can be the retry topic, unlike Topic.
+	hold hold
+	// due means that the run acts on it, or would without Selection.DryRun.
+	due bool
 }
 
-// letterID is a hash of the ID that the broker gives a dead letter. That ID is better than the
-// position: two copies of a dead letter share it, and no restore gives it to another one.
-type letterID [16]byte
-
-func hashID(id []byte) letterID {
-	sum := sha256.Sum256(id)
-	return letterID(sum[:16])
+func (l *Letter) setStatus(status Status, format string, args ...any) {
+	l.Status = status
+	l.Problem = fmt.Sprintf(format, args...)
 }
 
-type header struct{ name, value []byte }
-
-// lastValue returns the value of the last header with a name, or "".
-func lastValue(headers []header, name string) string {
-	for _, h := range slices.Backward(headers) {
-		if string(h.name) == name {
-			return string(h.value)
-		}
-	}
-	return ""
+// close gives a dead letter the status Retried or Skipped.
+func (l *Letter) close(status Status) {
+	l.Status = status
+	l.Problem = ""
 }
+
+type header = letterlog.Header
 
 // parseLetter describes a record of the dead-letter topic. For a dead letter of the group it also
 // returns the headers for the retry, which share memory with r. A record can have millions of headers,
 // so they are never collected.
 func parseLetter(group string, partition int32, r *record.Record) (Letter, iter.Seq2[[]byte, []byte]) {
 	letter := Letter{Position: Position{partition, int64(r.Offset)}.String(), Status: NotFound, Time: r.Timestamp}
-	count, added := addedHeaders(r)
-	switch owner := lastValue(added, letterPrefix+"group"); {
-	case added == nil:
+	parsed, ok := letterlog.ParseLetter(r)
+	switch {
+	case !ok:
 		letter.Problem = "the record is not a dead letter"
 		return letter, nil
-	case owner != group:
-		letter.Problem = fmt.Sprintf("the dead letter belongs to the group %.*q", shownBytesMax, owner)
+	case parsed.Group() != group:
+		letter.Problem = fmt.Sprintf("the dead letter belongs to the group %.*q", shownBytesMax, parsed.Group())
 		return letter, nil
 	}
 
+	letter.id = parsed.ID()
+	letter.hold.at.Topic, letter.hold.at.Partition, letter.hold.head, letter.HoldsKey = parsed.Hold()
+
+	// A held record is delivered from its own topic, so it needs no copy.
+	added := parsed.Added
 	letter.Status = Failed
-	if reason := omission(added, r.Key == nil && r.Value == nil && count == 0); reason != "" {
-		letter.Status = NoRecord
-		letter.Problem = "the dead letter has no copy of its record: " + reason
+	if reason := omission(added, r.Key == nil && r.Value == nil && parsed.Own == 0); reason != "" && !letter.HoldsKey {
+		letter.setStatus(NoRecord, "the dead letter has no copy of its record: %s", reason)
 	}
 
-	own := ownHeaders(r, count, added)
-	origin := []header{
-		{[]byte(headerTopic), []byte(lastValue(added, letterPrefix+"topic"))},
-		{[]byte(headerPartition), []byte(lastValue(added, letterPrefix+"partition"))},
-		{[]byte(headerOffset), []byte(lastValue(added, letterPrefix+"offset"))},
+	own := ownHeaders(r, parsed.Own, added)
+	origin := letterlog.Headers{
+		newHeader(headerTopic, added.Value(letterlog.KafkaPrefix+"topic")),
+		newHeader(headerPartition, added.Value(letterlog.KafkaPrefix+"partition")),
+		newHeader(headerOffset, added.Value(letterlog.KafkaPrefix+"offset")),
 	}
-	letter.FailedAgain = lastValue(origin, headerTopic) == RetryTopic(group)
-	if letter.FailedAgain {
+	letter.FailedAgain = letter.hold.head.Retries > 0
+	if origin.Value(headerTopic) == RetryTopic(group) {
+		letter.FailedAgain = true
 		replaceValues(origin, own)
 	}
 	letter.describe(r, own, added)
-	letter.locate(lastValue(origin, headerTopic), lastValue(origin, headerPartition), lastValue(origin, headerOffset))
+	letter.locate(origin.Value(headerTopic), origin.Value(headerPartition), origin.Value(headerOffset))
 
-	id := added[len(added)-1].value
-	letter.id = hashID(id)
-	return letter, withHeaders(own, append(origin, header{[]byte(headerID), id})...)
+	return letter, withHeaders(own, append(origin, newHeader(headerID, string(parsed.Key())))...)
 }
 
+func newHeader(name, value string) header { return header{Name: []byte(name), Value: []byte(value)} }
+
 // replaceValues gives headers the values that others have under their names.
-func replaceValues(headers []header, others iter.Seq2[[]byte, []byte]) {
+func replaceValues(headers letterlog.Headers, others iter.Seq2[[]byte, []byte]) {
 	for name, value := range others {
-		if i := indexOf(headers, name); i >= 0 {
-			headers[i].value = value
+		if i := headers.Index(name); i >= 0 {
+			headers[i].Value = value
 		}
 	}
 }
@@ -193,12 +192,12 @@ func replaceValues(headers []header, others iter.Seq2[[]byte, []byte]) {
 func withHeaders(headers iter.Seq2[[]byte, []byte], last ...header) iter.Seq2[[]byte, []byte] {
 	return func(yield func(name, value []byte) bool) {
 		for name, value := range headers {
-			if indexOf(last, name) < 0 && !yield(name, value) {
+			if letterlog.Headers(last).Index(name) < 0 && !yield(name, value) {
 				return
 			}
 		}
 		for _, h := range last {
-			if !yield(h.name, h.value) {
+			if !yield(h.Name, h.Value) {
 				return
 			}
 		}
@@ -206,8 +205,8 @@ func withHeaders(headers iter.Seq2[[]byte, []byte], last ...header) iter.Seq2[[]
 }
 
 // omission returns why a dead letter lacks its record, or "".
-func omission(added []header, blank bool) string {
-	switch reason := lastValue(added, headerOmitted); {
+func omission(added letterlog.Headers, blank bool) string {
+	switch reason := added.Value(letterlog.HeaderOmitted); {
 	case reason == "disabled":
 		return "the group did not have " + settings.DeadLetterCopySetting + "=true"
 	case reason == "too-large":
@@ -220,44 +219,18 @@ func omission(added []header, blank bool) string {
 	return ""
 }
 
-func indexOf(headers []header, name []byte) int {
-	return slices.IndexFunc(headers, func(h header) bool { return bytes.Equal(h.name, name) })
-}
-
-// addedHeaders returns how many headers the failed record has, and those that the broker has added
-// after them. The last of these is the ID. They are nil if r is no dead letter.
-func addedHeaders(r *record.Record) (own int, added []header) {
-	seen := 0
-	for name, value := range r.Headers() {
-		switch {
-		case string(name) == letterPrefix+"topic":
-			own = seen
-			added = append(added[:0], header{name, value})
-		case added != nil && len(added) <= addedHeadersMax:
-			added = append(added, header{name, value})
-		}
-		seen++
-	}
-	if added == nil || len(added) > addedHeadersMax {
-		return 0, nil
-	}
-
-	id := added[len(added)-1]
-	if len(id.value) == 0 || bytes.HasPrefix(id.name, []byte(letterPrefix)) || string(id.name) == headerOmitted {
-		return 0, nil
-	}
-	return own, added
-}
+// optionalHeaders are those that the broker adds only to some dead letters.
+var optionalHeaders = []string{letterlog.HeaderOmitted, letterlog.HeaderHold}
 
 // ownHeaders yields the first count headers of a dead letter, under the names that the record had.
-func ownHeaders(r *record.Record, count int, added []header) iter.Seq2[[]byte, []byte] {
+func ownHeaders(r *record.Record, count int, added letterlog.Headers) iter.Seq2[[]byte, []byte] {
 	return func(yield func(name, value []byte) bool) {
 		left := count
 		for name, value := range r.Headers() {
 			// The broker has renamed the headers that its own would hide. Without dedup.header on the
 			// dead-letter topic, the record's idempotency key is one of them.
-			original, renamed := bytes.CutPrefix(name, []byte(originalPrefix))
-			if renamed && (indexOf(added, original) >= 0 || string(original) == headerOmitted) {
+			original, renamed := bytes.CutPrefix(name, []byte(letterlog.OriginalPrefix))
+			if renamed && (added.Index(original) >= 0 || slices.Contains(optionalHeaders, string(original))) {
 				name = original
 			}
 
@@ -270,7 +243,7 @@ func ownHeaders(r *record.Record, count int, added []header) iter.Seq2[[]byte, [
 }
 
 // describe sets the keys and the reason.
-func (l *Letter) describe(r *record.Record, own iter.Seq2[[]byte, []byte], added []header) {
+func (l *Letter) describe(r *record.Record, own iter.Seq2[[]byte, []byte], added letterlog.Headers) {
 	var idempotencyKey []byte
 	for name, value := range own {
 		if bytes.EqualFold(name, []byte("idempotency-key")) {
@@ -287,9 +260,9 @@ func (l *Letter) describe(r *record.Record, own iter.Seq2[[]byte, []byte], added
 	l.Key = shown(r.Key)
 	l.IdempotencyKey = shown(idempotencyKey)
 
-	l.Attempts, _ = strconv.Atoi(lastValue(added, letterPrefix+"delivery.count"))
+	l.Attempts, _ = strconv.Atoi(added.Value(letterlog.KafkaPrefix + "delivery.count"))
 	l.Reason = "exhausted"
-	if strings.Contains(lastValue(added, letterPrefix+"message"), "rejected") {
+	if strings.Contains(added.Value(letterlog.KafkaPrefix+"message"), "rejected") {
 		l.Reason = "rejected"
 	}
 }

@@ -5,12 +5,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/kafka/letterlog"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 )
 
 // deadLetter has empty headers of its record, and then the broker's with some more as NAME=VALUE.
 func deadLetter(empty int, more ...string) *record.Record {
-	added := append([]string{letterPrefix + "topic=t", letterPrefix + "group=w"}, more...)
+	added := append([]string{letterlog.KafkaPrefix + "topic=t", letterlog.KafkaPrefix + "group=w"}, more...)
 	return new(newRecord(nil, nil, func(yield func(name, value []byte) bool) {
 		for range empty {
 			yield([]byte{}, nil)
@@ -44,7 +45,7 @@ func TestHeadersOfADeadLetterTakeNoMemory(t *testing.T) {
 }
 
 func TestRecordWithTooManyAddedHeadersIsNoDeadLetter(t *testing.T) {
-	r := deadLetter(1, strings.Fields(strings.Repeat("a=b ", addedHeadersMax))...)
+	r := deadLetter(1, strings.Fields(strings.Repeat("a=b ", letterlog.AddedMax))...)
 	if letter, _ := parseLetter("w", 0, r); letter.Status != NotFound {
 		t.Errorf("status = %s, want not_found", letter.Status)
 	}
@@ -53,8 +54,8 @@ func TestRecordWithTooManyAddedHeadersIsNoDeadLetter(t *testing.T) {
 func TestDeadLetterSaysWhyItLacksItsRecord(t *testing.T) {
 	for want, r := range map[string]*record.Record{
 		"there is no key, value or header": deadLetter(0), // without the header that gives the reason
-		"the record was too large":         deadLetter(0, headerOmitted+"=too-large"),
-		"the record was deleted":           deadLetter(0, headerOmitted+"=deleted"),
+		"the record was too large":         deadLetter(0, letterlog.HeaderOmitted+"=too-large"),
+		"the record was deleted":           deadLetter(0, letterlog.HeaderOmitted+"=deleted"),
 	} {
 		if letter, _ := parseLetter("w", 0, r); letter.Status != NoRecord || !strings.HasSuffix(letter.Problem, want) {
 			t.Errorf("status = %s (%s), want no_record (%s)", letter.Status, letter.Problem, want)

@@ -2,11 +2,13 @@ package queue
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/kafka/letterlog"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/recordclient"
 )
@@ -52,7 +54,9 @@ func (q *Queue) List(ctx context.Context, before Position, limit int) (Page, err
 	}
 
 	if len(page.Letters) > 0 {
-		q.judgeAll(ctx, page.Letters)
+		q.judgeAll(ctx, letters, page.Letters)
+	}
+	if slices.ContainsFunc(page.Letters, func(l Letter) bool { return !l.HoldsKey }) {
 		q.warnUnlessSubscribed(g)
 	}
 	return page, nil
@@ -98,33 +102,40 @@ func (q *Queue) addWindow(ctx context.Context, letters *topicLog, page *Page, be
 	return Position{Partition: before.Partition, Offset: first}, err
 }
 
-// judgeAll marks the dead letters that have been retried. A list is still useful if that is unknown.
-func (q *Queue) judgeAll(ctx context.Context, letters []Letter) {
-	topic, exists, err := q.findTopic(ctx, RetryTopic(q.Group))
-	if err == nil && !exists {
-		q.warnf("%v", q.errNoRetryTopic())
-		return
-	}
-
-	retried := newLedger(q.open(topic))
-	retried.closed = true
-	for _, letter := range letters {
-		retried.ids[letter.id] = false
-	}
-	if err == nil {
-		err = retried.update(ctx)
-	}
-	if err != nil {
-		q.warnf("cannot tell which dead letters have been retried: %v", err)
-	}
-
+// judgeAll gives the dead letters of a page their status. A list is still useful if that is unknown.
+func (q *Queue) judgeAll(ctx context.Context, log *topicLog, letters []Letter) {
+	l := newLedger(q, log)
+	l.only = make(map[letterlog.ID]bool)
+	byPartition := make(map[int32][]*Letter)
 	for i := range letters {
-		letter := &letters[i]
-		retried.judge(letter)
-		if err != nil && letter.Status == Failed {
-			letter.Status = Uncertain
-			letter.Problem = "the retry topic could not be read"
+		at, _ := ParsePosition(letters[i].Position) // parseLetter has formatted it
+		byPartition[at.Partition] = append(byPartition[at.Partition], &letters[i])
+		l.only[letters[i].id] = true
+	}
+
+	// After an error the other partitions are not asked, so that the page waits only once.
+	var err error
+	for _, partition := range slices.Sorted(maps.Keys(byPartition)) {
+		some := byPartition[partition]
+		if err == nil {
+			err = l.judge(ctx, partition, some)
 		}
+		if err == nil {
+			err = l.doubt(ctx, some)
+		}
+
+		for _, letter := range some {
+			if err != nil && letter.Status == Failed {
+				letter.setStatus(Uncertain, "its retries could not be read")
+			}
+		}
+	}
+
+	switch {
+	case err != nil:
+		q.warnf("cannot tell which dead letters have been retried: %v", err)
+	case l.lookedUp && l.retries == nil:
+		q.warnf("%v", q.errNoRetryTopic())
 	}
 }
 

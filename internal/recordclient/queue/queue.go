@@ -2,19 +2,26 @@
 // commands and the HTTP API share it. It is a Kafka client, so the caller's ACLs apply.
 //
 // A queue has two topics of its own. The broker copies a failed record to the dead-letter topic.
-// Retry copies it from there to the retry topic, which only this group reads. The retry topic is
-// also the only evidence of a retry: each record there names its dead letter, and none is ever
-// deleted. So a retry is one write, and no crash can separate it from its evidence.
+// Retry copies it from there to the retry topic, which only this group reads (retry.go). The retry topic
+// is also the only evidence of such a retry: each record there names its dead letter, and none is ever
+// deleted. So the retry is one write, and no crash can separate it from its evidence.
+//
+// A record that holds its key in an ordered queue is reopened in its own partition instead (holds.go). A
+// mark in the dead-letter topic then closes its dead letter, as it does one that is skipped (marks.go). The
+// broker's index of both topics tells the status of a dead letter (ledger.go).
 //
 // Invariants:
 //
-//  1. Create changes no position, no setting that the group has, and no existing topic.
+//  1. Create changes no position and no existing topic. Of the settings that the group has, it changes
+//     only the list of its topics.
 //  2. A dead letter is stored in the retry topic at most once, unless the caller forces it. Retry
-//     reads that topic to its end before each write, and the topic's idempotency keys drop what
-//     another caller has written since.
+//     looks it up before each write, and the topic's idempotency keys drop what another caller has
+//     written since.
 //  3. A retried record has the key, value and headers with which it failed, and one set of the
 //     headers that begin with "oncemq.retry.".
-//  4. Every dead letter that Retry is asked for is reported, or Retry fails.
+//  4. Every dead letter that Retry or Skip is asked for is reported, or the call fails.
+//  5. A record that has held its key never goes to the retry topic, and its dead letter is marked as
+//     retried only after the hold was reopened.
 package queue
 
 import (
@@ -30,6 +37,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/kafka/letterlog"
 	"github.com/oncemq/oncemq/internal/recordclient"
 )
 
@@ -46,7 +54,7 @@ type Queue struct {
 }
 
 // RetryTopic returns the name of the topic through which a group gets its failed records again.
-func RetryTopic(group string) string { return "retry." + group }
+func RetryTopic(group string) string { return letterlog.RetryTopic(group) }
 
 // The kinds of errors that repeating an operation does not end.
 var (
@@ -137,6 +145,17 @@ func (q *Queue) warnUnlessSubscribed(g group) {
 	case len(g.members) > 0 && !slices.ContainsFunc(g.members, subscribes):
 		q.warnf("the workers do not subscribe to %s; retried records wait there until they do", topic)
 	}
+}
+
+// checkVersion6 fails below cluster version 6, where a node may ignore marks and settings.RetryTopicsSetting.
+func (q *Queue) checkVersion6(ctx context.Context) error {
+	switch earlier, err := q.Client.HasEarlierDefaults(ctx); {
+	case err != nil:
+		return fmt.Errorf("get the cluster version: %w", adminclient.Simplify(err))
+	case earlier:
+		return errorOf(kerr.UnsupportedVersion, "this needs OnceMQ with cluster version 6: upgrade all nodes, then run `oncemq cluster finalize`")
+	}
+	return nil
 }
 
 // findTopic returns a topic's metadata, and whether it exists.

@@ -26,6 +26,8 @@ const (
 	// messageBytesMax is the highest max.message.bytes. The broker writes dead letters of up to that
 	// size whatever their topic's limit is, and each must fit the retry topic.
 	messageBytesMax = 64 << 20
+	// letterKeyHeader is the dedup.header of a new dead-letter topic.
+	letterKeyHeader = "dead-letter-id"
 	// createWait is how long the broker may take to create a topic and elect its leader.
 	createWait = 10 * time.Second
 )
@@ -34,7 +36,7 @@ const (
 var keepAll = map[string]string{"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
 
 // deadLetterConfigs make a topic take dead letters, and store each once despite a failover.
-var deadLetterConfigs = merge(settings.QueueKeys("dead-letter-id"), map[string]string{settings.DeadLetterQueueSetting: "true"})
+var deadLetterConfigs = merge(settings.QueueKeys(letterKeyHeader), map[string]string{settings.DeadLetterQueueSetting: "true"})
 
 // DeadLetterFlags returns the flags with which `oncemq topic create` or `topic alter` makes a topic take
 // dead letters like one that Create has made.

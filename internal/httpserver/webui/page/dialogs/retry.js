@@ -17,8 +17,20 @@ import { content, name } from "../lib/text.js";
  */
 
 /**
+ * A dead letter or a held key.
+ *
+ * @typedef {object} Failure
+ * @property {string} position
+ * @property {string} topic
+ * @property {number} partition
+ * @property {number} offset
+ * @property {string} [status]
+ * @property {boolean} [holds_key]
+ */
+
+/**
  * @param {string} group
- * @param {import("../lib/schemas.js").DeadLetter} [letter] without it, all are retried
+ * @param {Failure} [letter] without it, all are retried
  */
 export function openRetry(group, letter) {
   const uncertain = letter?.status === "uncertain";
@@ -29,16 +41,7 @@ export function openRetry(group, letter) {
     action: "Retry",
     disabled: uncertain && !values.force,
     body: [
-      h(
-        "p",
-        {},
-        letter
-          ? [name(`${letter.topic}/${letter.partition} @ ${letter.offset}`), " goes"]
-          : "Each record that has not been retried yet, on any page, goes",
-        [" to this group alone, through ", h("code", {}, name(`retry.${group}`)), ". "],
-        "It keeps its idempotency key, and gets all its attempts anew. Each failure is retried only once.",
-        !letter && " Records from a topic to which not all workers subscribe are skipped.",
-      ),
+      h("p", {}, effect(group, letter)),
       uncertain &&
         h(
           "label.check",
@@ -54,6 +57,30 @@ export function openRetry(group, letter) {
       result = await send("POST", groupURL(group, ["retry"]), body);
     },
   }));
+}
+
+/** @param {Failure} failure */
+export function recordName({ topic, partition, offset }) {
+  return name(`${topic}/${partition} @ ${offset}`);
+}
+
+/**
+ * @param {string} group
+ * @param {Failure} [letter]
+ */
+function effect(group, letter) {
+  if (letter?.holds_key)
+    return [
+      recordName(letter),
+      " is delivered again in its place, with all its attempts. Its key continues once it is accepted.",
+    ];
+  return [
+    letter ? [recordName(letter), " goes"] : "Each open record, on any page, goes",
+    [" to this group alone, through ", h("code", {}, name(`retry.${group}`)), ". "],
+    "It keeps its idempotency key, and gets all its attempts anew. Each failure is retried only once.",
+    !letter &&
+      " A record that holds its key is delivered in its place instead. Records from a topic that the queue is not known to read are left out.",
+  ];
 }
 
 /** @param {Retried} result */

@@ -237,6 +237,8 @@
  * @property {number} [locked]
  * @property {number} [delayed]
  * @property {number} [waiting_dead_letters]
+ * @property {number} [open_dead_letters]
+ * @property {boolean} [open_dead_letters_unknown]
  * @property {number} [held_keys]
  * @property {Record<string, number>} [stopped_partitions]
  * @property {boolean} [hidden_topics]
@@ -305,7 +307,7 @@
 /**
  * @typedef {object} DeadLetter
  * @property {string} position
- * @property {"failed" | "retried" | "uncertain" | "no_record"} status
+ * @property {"failed" | "retried" | "skipped" | "uncertain" | "no_record" | "not_held" | "not_found"} status
  * @property {string} [problem]
  * @property {string} topic
  * @property {number} partition
@@ -314,6 +316,7 @@
  * @property {"rejected" | "exhausted"} reason
  * @property {number} attempts
  * @property {boolean} failed_again
+ * @property {boolean} [holds_key]
  * @property {number} ts
  */
 

@@ -8,6 +8,7 @@ import { badge, card, muted } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { pageSize, table } from "../components/table.js";
 import { openRetry } from "../dialogs/retry.js";
+import { openSkip } from "../dialogs/skip.js";
 import { get, groupURL } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { dateTime, plural } from "../lib/format.js";
@@ -19,7 +20,7 @@ import { preview } from "./record.js";
 /** @typedef {import("../lib/schemas.js").DeadLetter} DeadLetter */
 /** @typedef {{ dead_letter_topic: string, dead_letters: DeadLetter[], next?: string }} Page */
 
-/** The node reads the whole retry topic for a page, so a page loads once and may take long. */
+/** The node reads the records of a page, and a new leader may still be indexing them. */
 const timeoutMs = 30_000;
 
 /** @param {string} group */
@@ -77,7 +78,7 @@ function rows(group, { dead_letter_topic: topic, dead_letters: letters }) {
         cell: (l) => (l.idempotency_key ? preview(l.idempotency_key) : muted("None")),
       },
       { title: "Reason", class: "long", cell: reason },
-      { title: "Retry", class: "long", cell: (l) => status(group, l) },
+      { title: "Status", class: "long", cell: (l) => status(group, l) },
     ],
     letters,
     (l) => l.position,
@@ -100,12 +101,24 @@ function reason({ reason, attempts, failed_again: again }) {
  */
 function status(group, letter) {
   if (letter.status === "retried") return badge("good", "Retried");
-  const props = { class: "small", "aria-label": `Retry dead letter ${letter.position}` };
+  if (letter.status === "skipped") return badge("neutral", "Skipped");
   return [
-    letter.status === "no_record"
-      ? badge("warning", "Not possible")
-      : button(null, "Retry", () => openRetry(group, letter), props),
+    settleButtons(group, letter, letter.status === "failed" || letter.status === "uncertain"),
     letter.problem && h("small", {}, content(letter.problem)),
+  ];
+}
+
+/**
+ * @param {string} group
+ * @param {import("../dialogs/retry.js").Failure} failure
+ * @param {boolean} mayRetry
+ */
+export function settleButtons(group, failure, mayRetry) {
+  /** @param {string} verb */
+  const props = (verb) => ({ class: "small", "aria-label": `${verb} ${failure.position}` });
+  return [
+    mayRetry && [button(null, "Retry", () => openRetry(group, failure), props("Retry")), " "],
+    button(null, "Skip", () => openSkip(group, failure), props("Skip")),
   ];
 }
 

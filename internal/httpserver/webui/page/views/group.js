@@ -77,6 +77,10 @@ function summary(group) {
     ["State", groupState(group.state)],
     ["Members", count(group.member_count)],
     ["Lag", groupLag(group)],
+    (group.open_dead_letters !== undefined || Boolean(group.open_dead_letters_unknown)) && [
+      "Open dead letters",
+      count(group.open_dead_letters),
+    ],
     !isShare(group) && !group.member_count && ["Idle", groupIdle(group)],
     isShare(group) && ["Locked", count(group.locked)],
     Boolean(group.delayed) && ["Delayed", count(group.delayed)],

@@ -106,7 +106,7 @@ function groupTable(list, topic) {
         class: "number",
         hint: `Records that the group has yet to read${where}, or as a share group to finish`,
         sort: "lag",
-        cell: (g) => [listedLag(g), flowBadges(g)],
+        cell: (g) => [listedLag(g), openLetters(g), flowBadges(g)],
       },
       {
         title: "Rate",
@@ -127,6 +127,13 @@ function listedLag(group) {
   const title = "Failed records that wait until their dead letters are written";
   const waiting = badge("warning", [count(group.waiting_dead_letters), " failed"]);
   return [groupLag(group), " ", h("span", { title }, waiting)];
+}
+
+/** @param {Row} group */
+function openLetters({ open_dead_letters: open, open_dead_letters_unknown: unknown }) {
+  if (!open && !unknown) return null;
+  const title = "Dead letters that are neither retried nor skipped";
+  return [" ", h("span", { title }, badge("warning", [open ? count(open) : "?", " open"]))];
 }
 
 /** @param {{ type: string }} group */

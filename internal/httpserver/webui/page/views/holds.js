@@ -13,6 +13,7 @@ import { count, plural } from "../lib/format.js";
 import { reloadAll, useLoader } from "../lib/resources.js";
 import { linkToRecord, linkWith, param } from "../lib/router.js";
 import { name } from "../lib/text.js";
+import { settleButtons } from "./dead_letters.js";
 import { preview } from "./record.js";
 
 /** @typedef {import("../lib/schemas.js").HeldKey} HeldKey */
@@ -86,12 +87,15 @@ export function holdsCard({ group, held_keys: held }) {
       note: "The oldest record of each of these keys has failed.",
       actions: h("div.actions", {}, button("refresh", "Refresh", reloadAll)),
     },
-    loaded(page, (data) => [rows(data.holds), footer(data)]),
+    loaded(page, (data) => [rows(group, data.holds), footer(data)]),
   );
 }
 
-/** @param {HeldKey[]} holds */
-function rows(holds) {
+/**
+ * @param {string} group
+ * @param {HeldKey[]} holds
+ */
+function rows(group, holds) {
   return table(
     [
       {
@@ -111,6 +115,11 @@ function rows(holds) {
         class: "number",
         hint: "The key's later records, as far as the workers' fetches have read the partition",
         cell: (k) => count(k.waiting),
+      },
+      {
+        title: "Release",
+        class: "long",
+        cell: (k) => settleButtons(group, { ...k, holds_key: true }, true),
       },
     ],
     holds,
