@@ -188,6 +188,16 @@ func (c *console) checkOrderedQueue() {
 	c.shows("#toast", "Resumed billers.")
 	c.mentions("button", "Pause")
 
+	c.Click("#holds tr:nth-child(2) button", "Skip")
+	c.submit("Skip")
+	c.shows(column("#holds", 2), "invoices:0:0")
+	c.Click("#holds button", "Retry")
+	c.mentions("dialog", "in its place")
+	c.submit("Retry")
+	c.mentions("dialog .result", "Retried 1 record.")
+	c.Click("dialog button", "Close")
+	c.shows(column("#dead-letters", 5), "Skipped", "Retried")
+
 	c.visit("groups")
 	mustRun(c.t, c.cluster.Node(0), "", "group", "delete", "billers", "--yes")
 	mustRun(c.t, c.cluster.Node(0), "", "topic", "delete", "invoices", "dlq.billers", "retry.billers", "--yes")

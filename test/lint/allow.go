@@ -95,6 +95,7 @@ var exceptions = []exception{
 	{"maporder", "internal/consumergroup/store/offsets.go:partitionsWhere", "sorts only the few matching offsets"},
 	{"maporder", "internal/consumergroup/store/origins.go:added", "its callers sort or count the partitions"},
 	{"maporder", "internal/consumergroup/store/positions.go:AnyPosition", "all positions of a topic have the fields that its caller uses"},
+	{"maporder", "internal/kafka/letterlog/ledger.go:forgetRetries", "resets each entry independently"},
 	{"maporder", "internal/replication/partition/replica.go:setStatus", "wakes each watcher independently"},
 	{"maporder", "internal/replication/reorder/gaps.go:BeginFailover", "resets each entry independently"},
 	{"maporder", "internal/server/fetch/session/cache.go:victim", "the minimum is the same in any order"},

@@ -198,8 +198,8 @@ func checkTopicList(value string) error {
 	if len(value) > valueBytesMax {
 		return errTooLong
 	}
-	for name := range listItems(value) {
-		if checkTopicPrefix(name) != nil {
+	for name := range strings.SplitSeq(value, ",") {
+		if checkTopicPrefix(strings.TrimSpace(name)) != nil {
 			return errors.New("must be " + topicListAllowed)
 		}
 	}

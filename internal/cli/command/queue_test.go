@@ -143,7 +143,7 @@ func TestGroupCreateMakesAQueueAndCanBeRepeated(t *testing.T) {
 		defer member.Close()
 		q.pause(time.Second)
 		q.want(createQueue+" --topic u --json", 0, "the workers do not subscribe to retry.w", "needs READ on u, or",
-			`"subscribe":\["t","u","retry.w"\]`, `"created":false,"ordered":false,"created_topics":\[\],"set":{"share.retry.topics":"t,u"}`, `"new_positions":1`)
+			`"subscribe":\["t","u","retry.w"\]`, `"created":false,"created_topics":\[\],"set":{"share.retry.topics":"t,u"}`, `"new_positions":1`)
 		q.want("group describe w --json", 0, `"topic":"t","partition":0,"committed_offset":5`, `"topic":"u","partition":0,"committed_offset":0`)
 	})
 }

@@ -224,8 +224,7 @@ func (l *Ledger) forgetLetters(start batch.Offset) {
 // forgetRetries makes the next update read the retry topic from its start. The result is then the same as
 // that of a new Ledger, also after a trim.
 func (l *Ledger) forgetRetries() {
-	for id := range maps.Keys(l.letters) {
-		e := l.letters[id]
+	for id, e := range l.letters {
 		e.copied = false
 		l.put(id, e)
 	}

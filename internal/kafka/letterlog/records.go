@@ -4,6 +4,12 @@
 // Two logs have all the facts. A partition of the dead-letter topic has the letters, and the marks that
 // close those which do not go through the retry topic. The retry topic has a record for each other retry.
 // A Ledger is a function of the two logs, and is never stored.
+//
+// Invariants:
+//
+//  1. After an update of logs that do not change, a Ledger has the states that a new one would get.
+//  2. An update reads no record twice, unless a log has a new History or the retry topic is trimmed.
+//  3. A dead letter never counts as a mark, whatever headers its record has.
 package letterlog
 
 import (
