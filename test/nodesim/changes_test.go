@@ -97,7 +97,7 @@ var harmlessSettings = map[string][]string{
 
 // changeSettings changes each of harmlessSettings while nodes restart.
 func (s *drill) changeSettings() {
-	t := s.createWith(s.feature, "tuned", topicSpec{replicas: s.anyPlacement(2)})
+	t := s.createWith(s.feature, "tuned", topicSpec{replicas: s.anyPlacement(2), compactedLater: true})
 	s.addClients(t)
 
 	keys := slices.Sorted(maps.Keys(harmlessSettings))

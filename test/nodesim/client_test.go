@@ -140,6 +140,8 @@ type topicSpec struct {
 	replicas  [][]nodeID
 	automatic bool              // the cluster chooses as many other replicas, and may balance them
 	configs   map[string]string // further topic settings
+	// compactedLater means that an episode will set cleanup.policy=compact.
+	compactedLater bool
 }
 
 func (c *cluster) createTopic(to nodeID, name string, retention time.Duration, replicas ...[]nodeID) *op {

@@ -68,7 +68,7 @@ func TestShareOrderedEpisodes(t *testing.T) {
 // keyOf returns the record key for a value. In a compacted topic, a shared key would remove records that
 // the feature's rule expects.
 func (t *drillTopic) keyOf(value int64) string {
-	if t.queue != nil && t.queue.ordered && t.spec.configs["cleanup.policy"] == "" {
+	if t.queue != nil && t.queue.ordered && t.spec.configs["cleanup.policy"] == "" && !t.spec.compactedLater {
 		return fmt.Sprint(customerPrefix, value%customers)
 	}
 	return fmt.Sprint(value)

@@ -75,7 +75,8 @@ func (h *shareHost) checkDelays(began time.Time) {
 	var all []share.Progress
 	asked := m.spec.ledger.last()
 	w.calls.begin(m.process, time.Second, func(ctx context.Context) { all, _ = m.partition.Shares().Progress(ctx) }, func() {
-		if m.shareHost != h || asked != m.spec.ledger.last() {
+		// A Leader that follows another in the same term also knows the frames in flight.
+		if m.shareHost != h || !m.isCurrent() || asked != m.spec.ledger.last() || m.log.Segments().LastIndex() != asked {
 			return
 		}
 
