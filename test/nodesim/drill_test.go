@@ -220,7 +220,7 @@ func playDrill(t *testing.T, run string, seed uint64, sc script) (counts map[str
 	counts = s.finish(t, run)
 	maps.Copy(counts, s.counts)
 	idle := counts[recordsVerified] == 0 || counts[sc.feature.topicsChecked()] == 0 || sc.shareGroups && counts[succeeded(shareAck)] == 0
-	idle = idle || sc.ordered && sc.feature.configs["cleanup.policy"] == "" && counts[ordersVerified] == 0
+	idle = idle || sc.ordered && !sc.feature.isCompacted() && counts[ordersVerified] == 0
 	if idle && !t.Failed() {
 		t.Errorf("%s verified nothing: %v", run, counts)
 	}

@@ -25,6 +25,8 @@ type feature struct {
 // topicsChecked is the key of checkResult.counts for the feature's topics that were written and read.
 func (f *feature) topicsChecked() string { return "topics checked: " + f.name }
 
+func (f *feature) isCompacted() bool { return f.configs["cleanup.policy"] == "compact" }
+
 // step makes one attempt to write, and reports whether something was acknowledged.
 type step func(rng) (acknowledged bool)
 

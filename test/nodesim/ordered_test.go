@@ -20,15 +20,15 @@ const (
 	// is compacted.
 	customerPrefix = "customer"
 	customers      = 7
-	// keptCustomer is the key that holdKey writes.
+	// keptCustomer is the key that blockKey writes.
 	keptCustomer = customerPrefix + "-kept"
 )
 
-// orderedEpisodes are those of all share groups, and what happens only to ordered ones.
-var orderedEpisodes = slices.Concat(shareEpisodes, []drillEpisode{
+// holdEpisodes need a topic that keeps several records of one key.
+var holdEpisodes = []drillEpisode{
 	{"a restore keeps a held key", anyCluster, (*drill).restoreHeldKey},
 	{"a restore replays a held key", anyCluster, (*drill).restoreBeforeHold},
-})
+}
 
 // everydayOrderedEpisodes run without -all-features, each on one feature.
 var everydayOrderedEpisodes = map[string]*feature{
@@ -53,9 +53,9 @@ func orderedScript(f *feature, scenes ...scene) script {
 // An ordered queue delivers each key's records in order in any episode.
 func TestShareOrderedEpisodes(t *testing.T) {
 	t.Parallel()
-	for _, e := range orderedEpisodes {
+	for i, e := range slices.Concat(holdEpisodes, shareEpisodes) {
 		for _, f := range features {
-			if !*allFeatures && everydayOrderedEpisodes[e.name] != f {
+			if !*allFeatures && everydayOrderedEpisodes[e.name] != f || i < len(holdEpisodes) && f.isCompacted() {
 				continue
 			}
 			t.Run(e.name+"/"+f.name, func(t *testing.T) {
@@ -68,10 +68,13 @@ func TestShareOrderedEpisodes(t *testing.T) {
 // keyOf returns the record key for a value. In a compacted topic, a shared key would remove records that
 // the feature's rule expects.
 func (t *drillTopic) keyOf(value int64) string {
-	if t.queue != nil && t.queue.ordered && t.spec.configs["cleanup.policy"] == "" && !t.spec.compactedLater {
-		return fmt.Sprint(customerPrefix, value%customers)
+	switch {
+	case t.queue == nil || !t.queue.ordered || t.feature.isCompacted() || t.spec.compactedLater:
+		return fmt.Sprint(value)
+	case slices.Contains(t.queue.keptValues, value):
+		return keptCustomer
 	}
-	return fmt.Sprint(value)
+	return fmt.Sprint(customerPrefix, value%customers)
 }
 
 // restoreHeldKey restores a backup that was made while a key was held.
@@ -114,13 +117,14 @@ func (s *drill) restoreWithHold(b *drillBackup, t *drillTopic, wantReplay bool) 
 // blockKey writes a record that the workers reject to partition 0, and then some with the same key that
 // they accept. The operator leaves its hold alone while queue.kept is set. No client may be running.
 func (s *drill) blockKey(t *drillTopic) {
-	w := &writer{drillTopic: t, key: keptCustomer}
+	w := &writer{drillTopic: t}
 	for i := range 3 {
 		value := s.serial.Add(1)
 		for isRejected(value) != (i == 0) || isReleased(value) {
 			value = s.serial.Add(1)
 		}
 
+		t.queue.keptValues = append(t.queue.keptValues, value)
 		if ack := w.write(value); i == 0 {
 			t.queue.kept = &ack.offset
 		}

@@ -30,9 +30,10 @@ type queue struct {
 	rejectsAll bool
 	// advised has, by partition, the offset to which a recovery command has said to reset the group.
 	advised map[int32]int64
-	// kept, unless nil, is the offset in partition 0 whose hold the operator does not resolve. It is set
-	// while no client runs.
-	kept *int64
+	// kept, unless nil, is the offset in partition 0 whose hold the operator does not resolve, and
+	// keptValues are the records of its key. Both are set while no client runs.
+	kept       *int64
+	keptValues []int64
 }
 
 func (s *drill) createDeadLetterTopic() {
@@ -180,15 +181,28 @@ func (s *drill) workUntilDrained(t *drillTopic, snapshot []*op) bool {
 	q, d := t.queue, s.d.fork()
 	defer q.foreground.exit(d)
 
-	return s.insist(q.group+" finishes its records", func() error {
-		for range 20 {
-			q.foreground.step(d)
+	// An ordered queue's backlog may take any time, so the limit is on the time without progress.
+	for reached, drained := int64(0), false; !drained; {
+		progresses := s.insist(q.group+" finishes its records", func() error {
+			for range 20 {
+				q.foreground.step(d)
+			}
+			if q.ordered {
+				s.resolveHolds(d, t)
+			}
+
+			starts, err := t.checkDrained(snapshot)
+			if drained = err == nil; starts > reached && q.ordered {
+				reached = starts
+				return nil
+			}
+			return err
+		})
+		if !progresses {
+			return false
 		}
-		if q.ordered {
-			s.resolveHolds(d, t)
-		}
-		return t.checkDrained(snapshot)
-	})
+	}
+	return true
 }
 
 // readDrained reads the finished records of a snapshot and their dead letters, for the checker.
@@ -206,7 +220,8 @@ func (s *drill) readDrained(t *drillTopic, snapshot []*op) {
 }
 
 // checkDrained returns an error until the group's start offsets have reached the ends of a snapshot.
-func (t *drillTopic) checkDrained(snapshot []*op) error {
+// It also returns their sum, or 0.
+func (t *drillTopic) checkDrained(snapshot []*op) (starts int64, err error) {
 	topic := kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: t.topic.name}
 	for _, read := range snapshot {
 		topic.Partitions = append(topic.Partitions, read.partition)
@@ -219,16 +234,17 @@ func (t *drillTopic) checkDrained(snapshot []*op) error {
 	r, ok := resp.(*kmsg.DescribeShareGroupOffsetsResponse)
 	switch {
 	case !ok:
-		return errors.New("no response")
+		return 0, errors.New("no response")
 	case r.Groups[0].ErrorCode != 0:
-		return kerr.ErrorForCode(r.Groups[0].ErrorCode)
+		return 0, kerr.ErrorForCode(r.Groups[0].ErrorCode)
 	}
 	for _, p := range r.Groups[0].Topics[0].Partitions {
+		starts += p.StartOffset
 		if end := snapshot[p.Partition].highWatermark; p.ErrorCode != 0 || p.StartOffset < end {
-			return fmt.Errorf("%s has code %d, start offset %d and lag %d, and ends at %d", t.subject(p.Partition), p.ErrorCode, p.StartOffset, p.Lag, end)
+			err = fmt.Errorf("%s has code %d, start offset %d and lag %d, and ends at %d", t.subject(p.Partition), p.ErrorCode, p.StartOffset, p.Lag, end)
 		}
 	}
-	return nil
+	return starts, err
 }
 
 // readDeadLetters adds to the reads of a topic's partitions their dead letters.

@@ -101,7 +101,10 @@ func (s *drill) newCrew(d rng, l library) *crew {
 // finish requires that the workers finish all records, and reads those for the checker.
 func (c *crew) finish() {
 	snapshot := c.jobs.takeSnapshot(c.jobs.partitions())
-	finished := c.within(finishMax, "all records are finished", func() error { return c.jobs.checkDrained(snapshot) })
+	finished := c.within(finishMax, "all records are finished", func() error {
+		_, err := c.jobs.checkDrained(snapshot)
+		return err
+	})
 	if c.stop(); finished {
 		c.readDrained(c.jobs, snapshot)
 	}

@@ -454,7 +454,9 @@ func (k *takeover) finishWork(report mirror.Report, planned bool) {
 	for _, original := range k.originals {
 		t := k.mirrorOf(original)
 		t.bookings = bookings
-		t.queue = &queue{group: original.queue.group, queuePolicy: original.queue.queuePolicy, kept: original.queue.kept}
+		t.feature = original.feature
+		t.queue = &queue{group: original.queue.group, queuePolicy: original.queue.queuePolicy}
+		t.queue.kept, t.queue.keptValues = original.queue.kept, original.queue.keptValues
 		t.queue.foreground = &worker{drillTopic: t, session: s.newSession(s.d.fork(), t.topic.name+"-drainer", t.topic.name)}
 
 		resent := s.resendSince(t, s.completeUntil(t)-margin)
