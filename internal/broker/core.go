@@ -254,6 +254,7 @@ func (c *Core) startShares(memory memlimit.Plan) {
 	c.Shares.Start(sharecalls.Parts{
 		Node:             c.Node,
 		Coordinator:      c.Groups,
+		Memory:           memory,
 		Replica:          sharecalls.Local(c.Node.Partition),
 		AuthorizeLetters: c.Server.AuthorizeDeadLetters,
 		WriteLetters:     c.Node.DeadLetters().WriteFailures,

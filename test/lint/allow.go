@@ -44,6 +44,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/replication/raftgroup/fastpath_solo.go", "all loops share the pools, which change no result"},
 	{"concurrency", "internal/replication/raftgroup/sleep_scheduler.go", "all replicas of a node share its ticks and its view of the peers"},
 	{"concurrency", "internal/replication/raftgroup/snapshots.go", "the node asks whether a background job has failed"},
+	{"concurrency", "internal/replication/sharequeue/budget.go", "all leaders of a node share the memory for hints and unfinished records"},
 	{"concurrency", "internal/storage/diskspace/admission.go", "all partitions of a node claim from one allowance"},
 	{"concurrency", "internal/storage/diskspace/monitor.go", "all partitions of a node share the disk's state"},
 	{"concurrency", "internal/storage/keyindex/budget.go", "all partitions of a node share the budget"},
