@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"go.yaml.in/yaml/v4"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/security/certfile"
@@ -131,6 +132,7 @@ func startMonitoredCluster(t *testing.T) *monitoredCluster {
 		t.Fatal(err)
 	}
 	c.joinShareGroup(t)
+	c.pauseShareGroup(t)
 	return c
 }
 
@@ -160,6 +162,19 @@ func (c *monitoredCluster) joinShareGroup(t *testing.T) {
 			return errors.New("it has not joined the partition")
 		}
 		return nil
+	})
+}
+
+// pauseShareGroup adds a share group whose delivery has stopped.
+func (c *monitoredCluster) pauseShareGroup(t *testing.T) {
+	t.Helper()
+	admin := adminclient.New(c.client, adminclient.Timeouts{})
+	var start kadm.Offsets
+	start.AddOffset("payments", 0, 0, -1)
+
+	await(t, "pause", func() error {
+		altered, err := admin.Admin.AlterShareGroupOffsets(t.Context(), "paused", start)
+		return errors.Join(err, altered.Error(), admin.AlterGroupConfigs(t.Context(), "paused", map[string]string{"share.paused": "true"}, nil, false))
 	})
 }
 
