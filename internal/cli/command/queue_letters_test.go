@@ -15,7 +15,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
 // countingConn counts the bytes that a command reads.
@@ -324,5 +326,56 @@ func TestHeldRecordThatIsDeletedCanOnlyBeSkipped(t *testing.T) {
 		q.want("group retry w 0:0", exitFailure, "the record is deleted from t")
 		q.want("group skip w 0:0", 0)
 		q.wantWork(kgo.AckAccept, "2")
+	})
+}
+
+// The test writes the dead letter while the broker cannot, as a leader does that fails before the hold.
+func TestRetryWaitsForTheHoldOfACommittedDeadLetter(t *testing.T) {
+	inQueueTest(t, 1, func(q queueTest) {
+		q.want(createOrdered, 0)
+		q.want("topic alter dlq.w --config errors.deadletterqueue.group.enable=false", 0)
+		q.store(keyed("ann", "1"))
+		q.wantWork(kgo.AckReject, "1")
+
+		letter := &kgo.Record{Topic: "dlq.w"}
+		for pair := range strings.FieldsSeq("__dlq.errors.topic=t __dlq.errors.partition=0 __dlq.errors.offset=0 __dlq.errors.group=w oncemq.hold=0 dead-letter-id=1") {
+			name, value, _ := strings.Cut(pair, "=")
+			letter.Headers = append(letter.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
+		}
+		q.store(letter)
+		q.want("group skip w 0:0", exitFailure, "has yet to hold the key")
+
+		run := q.start(cmdutil.Env{}, "group retry w 0:0")
+		q.pause(2 * time.Second)
+		q.want("topic alter dlq.w --config errors.deadletterqueue.group.enable=true", 0)
+		run.want(0, "retried 1 dead letter;")
+		q.wantWork(kgo.AckAccept, "1")
+	})
+}
+
+// The test ends the hold as a command does that is killed before its mark.
+func TestInterruptedRetryOfAHeldKeyIsNotRepeated(t *testing.T) {
+	inQueueTest(t, 1, func(q queueTest) {
+		q.want(createOrdered, 0)
+		q.store(keyed("ann", "1"))
+		q.wantWork(kgo.AckReject, "1")
+
+		client, _ := newClient(q.T, append(adminclient.Options(), kgo.SeedBrokers(q.cluster.Addr(1)), kgo.Dialer(q.dial))...)
+		defer client.Close()
+		admin := adminclient.New(client, adminclient.Timeouts{})
+		at := adminapi.GroupPartition{Group: "w", Topic: "t"}
+		page, err := admin.Holds(q.Context(), adminapi.HoldsArguments{GroupPartition: at, Limit: 1})
+		if err == nil {
+			_, err = admin.Resolve(q.Context(), adminapi.ResolveArguments{GroupPartition: at, StateID: page.StateID, Heads: []adminapi.Head{{}}})
+		}
+		if err != nil {
+			q.Fatal(err)
+		}
+
+		// Neither command takes the old dead letter for that of the new hold.
+		q.wantWork(kgo.AckReject, "1")
+		q.want("group retry w 0:0", exitFailure, "0:0 .* not_held\n")
+		q.want("group skip w 0:0", 0, "0:0 .* skipped\n")
+		q.want("group describe w", 0, "1 open dead letter, 1 held key")
 	})
 }
