@@ -40,8 +40,10 @@ var unprintedFields = map[string]string{
 	"cluster recover --data": "*",
 	"cluster status":         "partitions[]",
 	"consume":                "decoded_",
-	"group describe":         "members[] hidden_topics holds[].key_truncated",
-	"group retry":            "key idempotency_key",
+	"group describe":         "members[] hidden_topics holds[].key_truncated open_dead_letters_unknown",
+	"group list":             "open_dead_letters_unknown",
+	"group retry":            "key idempotency_key holds_key",
+	"group skip":             "problem idempotency_key",
 	"group reset":            "error",
 	"mirror check":           "subject",
 	"mirror promote":         "below_start resumed warnings rewinds differences",
@@ -146,6 +148,7 @@ func TestJSONOutputMatchesReference(t *testing.T) {
 	printMirrorCommands(t, b, printed)
 	printed["outbox status"] = outboxStatusWithAllFields(t)
 	printed["group describe"] = describeDelayedRecord(t, b) + describeHeldKey(t, b)
+	printed["group skip"] = mustRun(t, b, "", "group", "skip", "o", "0:0", "--json")
 	for _, args := range []string{
 		"group reset h --topic c --to beginning --execute", "group describe h", "topic describe c", "producers c",
 		"transaction list", "transaction describe open", "transaction abort open --yes",
