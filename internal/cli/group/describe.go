@@ -26,12 +26,7 @@ type describeOptions struct {
 	json  bool
 }
 
-func describeCommand() *cobra.Command {
-	var o describeOptions
-	cmd := &cobra.Command{
-		Use:   "describe [GROUP...]",
-		Short: "Show the offsets, lag and members of groups",
-		Long: `Show the coordinator, total lag and partitions of the given groups, or of all groups. After a
+const describeHelp = `Show the coordinator, total lag and partitions of the given groups, or of all groups. After a
 minute without a member or a commit, a consumer group also shows how long it has been idle.
 
   COMMITTED              Offset at which the group resumes; "-" if it has none. It is 0 in a
@@ -82,7 +77,14 @@ oncemq_share_group_records_total{outcome="deleted"}.
 Unavailable values are "?", or null in JSON, and cause exit code 1 unless the partition does not
 exist.
 
-` + cmdutil.ClientHelp,
+` + cmdutil.ClientHelp
+
+func describeCommand() *cobra.Command {
+	var o describeOptions
+	cmd := &cobra.Command{
+		Use:   "describe [GROUP...]",
+		Short: "Show the offsets, lag and members of groups",
+		Long:  describeHelp,
 		Example: `  oncemq group describe billing
   # total lag of each group
   oncemq group describe --json | jq -r '"\(.group) \(.lag)"'`,
