@@ -1,4 +1,7 @@
-"""Takes payments from a queue, and has the provider charge each one under its idempotency key."""
+"""Takes payments from a queue, and has the provider charge each one under its idempotency key.
+
+The queue is ordered: it delivers a customer's next payment once the previous one is accepted.
+"""
 
 import logging
 import time
@@ -36,7 +39,9 @@ def process(url: SplitResult, record: Message) -> AcknowledgeType:
         return AcknowledgeType.RELEASE
     except ValueError as error:
         logging.error("rejecting the record: %s: %s", position, error)
-        return AcknowledgeType.REJECT  # the broker keeps it as a dead letter
+        # The broker keeps it as a dead letter, and holds the customer's later payments until an
+        # operator retries or skips it. So record a declined card as an outcome, and accept it.
+        return AcknowledgeType.REJECT
     return AcknowledgeType.ACCEPT
 
 

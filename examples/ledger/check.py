@@ -18,13 +18,17 @@ def compare(payments: list[Payment], copies: list[Payment], verb: str) -> Iterat
         yield f"{verb} {found[payment]} times instead of {expected[payment]}: {payment}"
 
 
-def check_ledger(ledger: Database, bookings: list[Payment]) -> Iterator[str]:
+def check_order(copies: list[Payment], verb: str) -> Iterator[str]:
     last: Counter[str] = Counter()
+    for payment in copies:
+        if payment.sequence != last[payment.customer] + 1:
+            yield f"{verb} out of order, after sequence {last[payment.customer]}: {payment}"
+        last[payment.customer] = payment.sequence
+
+
+def check_ledger(ledger: Database, bookings: list[Payment]) -> Iterator[str]:
     totals: Counter[str] = Counter()
     for booking in bookings:
-        if booking.sequence != last[booking.customer] + 1:
-            yield f"booked out of order, after sequence {last[booking.customer]}: {booking}"
-        last[booking.customer] = booking.sequence
         totals[booking.customer] += booking.cents
 
     balances = Counter({name: cents for name, cents in ledger.execute("TABLE balances")})
@@ -38,11 +42,12 @@ def main() -> int:
     shop, ledger, provider = connect("SHOP_DB"), connect("LEDGER_DB"), connect("PROVIDER_DB")
     payments = [Payment(*row) for row in shop.execute("TABLE payments")]
     bookings = [Payment(*row[1:]) for row in ledger.execute("TABLE bookings ORDER BY id")]
-    charges = [Payment(*row[1:]) for row in provider.execute("TABLE charges")]
+    charges = [Payment(*row[1:]) for row in provider.execute("TABLE charges ORDER BY id")]
 
     for name, rows in ("shop", payments), ("ledger", bookings), ("provider", charges):
         print(f"{name:8} {len(rows):6} payments {sum(row.cents for row in rows) / 100:12.2f}")
     problems = [*compare(payments, bookings, "booked"), *compare(payments, charges, "charged"),
+                *check_order(bookings, "booked"), *check_order(charges, "charged"),
                 *check_ledger(ledger, bookings)]
     print("\n".join(problems) or "The books agree.")
     return 1 if problems else 0

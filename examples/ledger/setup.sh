@@ -10,5 +10,5 @@ psql -d "$LEDGER_DB" -v ON_ERROR_STOP=1 -f ledger.sql
 psql -d "$PROVIDER_DB" -v ON_ERROR_STOP=1 -f provider.sql
 
 oncemq topic create payments -b "$BOOTSTRAP_SERVERS" --partitions 6 --idempotency-keys
-oncemq group create chargers -b "$BOOTSTRAP_SERVERS" --share --topic payments \
+oncemq group create chargers -b "$BOOTSTRAP_SERVERS" --share --ordered --topic payments \
   --config share.fetch.max.records=10

@@ -76,8 +76,8 @@ func TestLedgerPrograms(t *testing.T) {
 func checkLedgerSetsBadRecordsAside(t *testing.T, l *ledger) {
 	// Without keys, the topic passes duplicates and conflicts on, as it does after its window.
 	l.mustRun(`oncemq topic alter payments --yes --config dedup.by=none`)
-	send := func(key, value string, otherHeaders ...string) {
-		args := []string{"produce", "payments", "-k", "customer"}
+	send := func(recordKey, key, value string, otherHeaders ...string) {
+		args := []string{"produce", "payments", "-p", "0", "-k", recordKey}
 		for _, header := range otherHeaders {
 			args = append(args, "-H", header)
 		}
@@ -88,9 +88,9 @@ func checkLedgerSetsBadRecordsAside(t *testing.T, l *ledger) {
 	}
 
 	const first = `{"customer": "a", "sequence": 1, "cents": 100}`
-	send("first", first)
+	send("a", "first", first)
 	l.await(`psql -At $PROVIDER_DB -c 'SELECT count(*) FROM charges'`, "1\n")
-	send("first", first)
+	send("a", "first", first)
 	bad := [][]string{ // the key, the value, and other headers
 		{"first", `{"customer": "a", "sequence": 1, "cents": 999}`},
 		{"", first},
@@ -109,15 +109,19 @@ func checkLedgerSetsBadRecordsAside(t *testing.T, l *ledger) {
 		{"header-name", first, "\xff=x"},
 		{"header-names", first, "\xff=x", "trace=1", "\xc3=x"},
 	}
-	for _, record := range bad {
-		send(record[0], record[1], record[2:]...)
+	for i, record := range bad { // each holds its record key, and the first that of the customer
+		send(strings.Repeat("a", i+1), record[0], record[1], record[2:]...)
 	}
-	send("second", `{"customer": "a", "sequence": 2, "cents": 20}`, "binary=\xff")
+	send("a", "second", `{"customer": "a", "sequence": 2, "cents": 20}`, "binary=\xff")
 
 	const payments = "SELECT idempotency_key, cents FROM"
 	l.await(`psql -At $LEDGER_DB -c '`+payments+` bookings ORDER BY id' -c 'TABLE balances' -c 'SELECT count(*) FROM unbooked_records'`,
 		fmt.Sprintf("first|100\nsecond|20\na|120\n%d\n", len(bad)))
-	l.await(`oncemq consume dlq.chargers -e -f '%k '`, strings.Repeat("customer ", len(bad)))
+	l.await(`oncemq consume dlq.chargers -e -f '%t '`, strings.Repeat("dlq.chargers ", len(bad)))
+
+	// The customer's second payment waits behind the first bad record, although all later ones have been tried.
+	l.await(`psql -At $PROVIDER_DB -c '`+payments+` charges'`, "first|100\n")
+	l.mustRun(`oncemq group skip chargers payments:0:2`)
 	l.await(`psql -At $PROVIDER_DB -c '`+payments+` charges ORDER BY id'`, "first|100\nsecond|20\n")
 }
 
@@ -158,6 +162,7 @@ func checkLedgerReportsDifferences(t *testing.T, l *ledger) {
 		"booked 2 times instead of 1: Payment(key='first'",
 		"charged 2 times instead of 0: Payment(key=None",
 		"booked out of order, after sequence 2: Payment(key='first'",
+		"charged out of order, after sequence 1: Payment(key=None",
 		"balance of a is 7 instead of 220",
 		"another payment is booked under the key first",
 	} {
