@@ -157,6 +157,9 @@ func checkDirectories(t *testing.T, dir string, m *compat.Manifest, boot [16]byt
 		c.must("finalize", func() error { return c.client.Finalize(c.ctx) })
 		c.checkInvoices("before finalize", "after finalize")
 	}
+	if m.Version5 != nil {
+		c.checkIndexedRetries()
+	}
 	for name, topic := range m.Topics {
 		if topic.Configs["dedup.by"] != "" {
 			c.checkTopicScope(name, topic)

@@ -4,6 +4,7 @@ package compat_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -59,6 +60,18 @@ func (c checker) checkDelayedQueue(restored bool) {
 	c.equal("whether each dead letter was retried now", sent, []bool{false, true})
 	c.equal("retried records", c.readCommitted(compat.DelayRetries), []string{want.Retried, want.Failed})
 	c.equal("deliveries of the retried records", c.acceptDelivery(compat.DelayRetries), map[int64]int16{0: 1, 1: 1})
+}
+
+// checkIndexedRetries checks that the brokers' index knows the stored retry, and that of checkDelayedQueue.
+func (c checker) checkIndexedRetries() {
+	c.must("count the open dead letters", func() error {
+		counted := c.newAdmin().CountLetters(c.ctx, []string{compat.DelayGroup})[compat.DelayGroup]
+		if counted.Open == nil {
+			return errors.New("their number is unknown")
+		}
+		c.equal("open dead letters", *counted.Open, int64(0))
+		return nil
+	})
 }
 
 // checkDelay adds a record, which must be the only one that is delivered.
