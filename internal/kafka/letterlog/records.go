@@ -8,7 +8,8 @@
 // Invariants:
 //
 //  1. After an update of logs that do not change, a Ledger has the states that a new one would get.
-//  2. An update reads no record twice, unless a log has a new History or the retry topic is trimmed.
+//  2. An update reads only the records that no earlier one has applied, unless a log has a new History or
+//     the retry topic is trimmed.
 //  3. A dead letter never counts as a mark, whatever headers its record has.
 package letterlog
 
