@@ -23,7 +23,7 @@ type ChecksumComparison struct {
 func (sm *stateMachine) stageChecksum() {
 	if sm.raft.IsReplicated() {
 		sum := sm.pending.Checksum() + sm.keys.Pending().Checksum() + sm.txns.pending.Checksum() +
-			sm.shares.pending.Checksum()
+			sm.pendingShares().Checksum()
 		sm.stageCommand(checksumCommand{sum: sum})
 	}
 }

@@ -93,7 +93,6 @@ func (sm *stateMachine) resetPending() {
 	sm.proposedLogStart = sm.logStart
 	sm.proposedLost = sm.lost
 	sm.txns.pending = sm.txns.applied.Clone()
-	sm.shares.pending = sm.shares.applied.Clone()
 }
 
 // proposeStaged proposes all staged entries.

@@ -12,11 +12,22 @@ import (
 // a sharestate.State. A leader that has been asked about share groups also runs a sharequeue.Leader,
 // until it steps down.
 
-// shares is a partition's state of share groups. As for producers, pending adds the leader's
-// proposals to applied.
+// shares is a partition's state of share groups.
 type shares struct {
-	applied, pending sharestate.State
-	leader           *sharequeue.Leader
+	applied sharestate.State
+	leader  *sharequeue.Leader
+}
+
+// pendingShares returns a copy of the applied state with the leader's proposals. It is not kept up to date,
+// because a sharequeue.Leader has its own, and only its start and a checksum need this one.
+func (sm *stateMachine) pendingShares() *sharestate.State {
+	pending := sm.shares.applied.Clone()
+	sm.flight.eachUnapplied(func(f *inFlight) {
+		if c, isShare := f.command.(shareCommand); isShare {
+			pending.Apply(c.frame)
+		}
+	})
+	return &pending
 }
 
 func (r *Replica) startShareLeader() {
@@ -25,7 +36,7 @@ func (r *Replica) startShareLeader() {
 		Partition: p,
 		Host:      r.host.Shares(),
 		Logger:    r.logger,
-		State:     &r.sm.shares.pending,
+		State:     r.sm.pendingShares(),
 		Log:       r.shareLog(),
 	})
 	r.sm.shares.leader = p.leader
@@ -94,7 +105,7 @@ func (shareCommand) kind() seglog.Kind { return seglog.KindShare }
 
 func (c shareCommand) appendTo(dst []byte) []byte { return c.frame.AppendTo(dst) }
 
-func (c shareCommand) addToPending(sm *stateMachine) { sm.shares.pending.Apply(c.frame) }
+func (shareCommand) addToPending(*stateMachine) {}
 
 func (c shareCommand) apply(sm *stateMachine, _ time.Time) error {
 	sm.shares.applied.Apply(c.frame)

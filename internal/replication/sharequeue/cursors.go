@@ -99,16 +99,23 @@ func (q *queue) finish(r share.Range) {
 		return
 	}
 
-	for _, span := range slices.Collect(q.group.Unfinished(r)) {
-		if k := q.cursors.keys[span.Value.Key]; k != nil {
-			q.advance(k, span.Value.Cursor)
+	// Most keys have nothing more, so the whole range is finished at once.
+	var continued []sharestate.Cursor
+	for span := range q.group.Unfinished(r) {
+		if cursor := span.Value.Cursor; cursor.Last > 0 {
+			continued = append(continued, cursor)
 		} else {
-			q.change(span.Range, finished)
+			delete(q.cursors.keys, cursor.Key)
 		}
+	}
+
+	q.change(r, finished)
+	for _, cursor := range continued {
+		q.advance(q.cursors.keys[cursor.Key], cursor)
 	}
 }
 
-// advance finishes a key's head.
+// advance continues a key whose head is finished.
 func (q *queue) advance(k *key, cursor sharestate.Cursor) {
 	logStart := q.leader.log.Start
 	if next, found := q.cursors.hints.take(k, logStart); found {

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -47,6 +48,9 @@ const (
 // name is empty.
 const orderedMark = 0
 
+// usualSpanBytes is about the size of an encoded head.
+const usualSpanBytes = 20
+
 var errInvalid = errors.New("invalid state of share groups")
 
 // AppendTo appends the encoded frame to dst and returns the result.
@@ -75,6 +79,7 @@ func (f *Frame) AppendTo(dst []byte) []byte {
 		dst = append(dst, f.Secret[:]...)
 	}
 
+	dst = slices.Grow(dst, usualSpanBytes*len(f.Changes))
 	for _, c := range f.Changes {
 		dst = appendSpan(dst, c)
 	}

@@ -195,21 +195,19 @@ func raise(a, b Record) Record {
 
 // put replaces the state of some offsets.
 func (g *Group) put(c Change) {
-	for old := range g.unfinished.In(c.Range) {
-		g.tally(old, -old.Len())
-	}
-
+	forget := func(offsets int64, old *Record) { g.tally(-offsets, old) }
 	if c.Value.Status == Finished {
-		g.unfinished.Delete(c.Range)
+		g.unfinished.cut(c.Range, forget)
 		return
 	}
-	g.unfinished.Set(c.Range, c.Value)
-	g.tally(c, c.Len())
+
+	g.unfinished.replace(c.Range, c.Value, forget)
+	g.tally(c.Len(), &c.Value)
 }
 
-func (g *Group) tally(span Span[Record], offsets int64) {
-	g.byStatus[span.Value.Status] += offsets
-	g.waiting += offsets * span.Value.Waiting
+func (g *Group) tally(offsets int64, r *Record) {
+	g.byStatus[r.Status] += offsets
+	g.waiting += offsets * r.Waiting
 }
 
 // Uncount takes back the latest delivery of the records of r. It is only for a leader's copy of the

@@ -93,6 +93,7 @@ func (g *Group) SwitchOrder() Frame {
 func (g *Group) NumberedFrame(changed *Spans[struct{}]) Frame {
 	g.number++
 	f := Frame{Position: share.Position{ID: g.ID}, Ordering: Ordering{Step: Numbered, Next: g.Next, Number: g.number}}
+	f.Changes = make([]Change, 0, min(changed.Offsets(), g.UnfinishedCount()+int64(changed.count())))
 	for span := range changed.In(AllOffsets) {
 		f.Changes = g.appendChanges(f.Changes, span.Range)
 	}

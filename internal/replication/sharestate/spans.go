@@ -4,7 +4,6 @@ import (
 	"iter"
 	"math"
 	"slices"
-	"sort"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
@@ -61,22 +60,43 @@ func (s *Spans[V]) At(offset batch.Offset) (value V, found bool) {
 // search returns the chunk and the index of the first span that ends after an offset. Without such a
 // span it returns the number of chunks, and 0.
 func (s *Spans[V]) search(offset batch.Offset) (c, i int) {
-	c = sort.Search(len(s.chunks), func(c int) bool { return s.chunks[c][len(s.chunks[c])-1].Next > offset })
-	if c == len(s.chunks) {
-		return c, 0
+	// The searches are written out, because they take much of an ordered queue's time.
+	c, above := 0, len(s.chunks)
+	if above == 0 || s.endOf(above-1) <= offset {
+		return above, 0
+	}
+	for c < above {
+		if middle := (c + above) / 2; s.endOf(middle) > offset {
+			above = middle
+		} else {
+			c = middle + 1
+		}
 	}
 
 	chunk := s.chunks[c]
-	return c, sort.Search(len(chunk), func(i int) bool { return chunk[i].Next > offset })
+	for above = len(chunk); i < above; {
+		if middle := (i + above) / 2; chunk[middle].Next > offset {
+			above = middle
+		} else {
+			i = middle + 1
+		}
+	}
+	return c, i
 }
 
+// endOf returns the offset after a chunk.
+func (s *Spans[V]) endOf(c int) batch.Offset { return s.chunks[c][len(s.chunks[c])-1].Next }
+
 // Set gives the offsets of r a value.
-func (s *Spans[V]) Set(r share.Range, value V) {
+func (s *Spans[V]) Set(r share.Range, value V) { s.replace(r, value, nil) }
+
+// replace is Set, and passes what it removes to a function like cut.
+func (s *Spans[V]) replace(r share.Range, value V, removed func(offsets int64, old *V)) {
 	if r.Len() == 0 {
 		return
 	}
 
-	c, i := s.cut(r)
+	c, i := s.cut(r, removed)
 	s.offsets += r.Len()
 
 	before := s.before(c, i)
@@ -108,22 +128,29 @@ func (s *Spans[V]) before(c, i int) *Span[V] {
 
 // Delete removes the values of the offsets of r.
 func (s *Spans[V]) Delete(r share.Range) {
-	if r.Len() > 0 {
-		s.cut(r)
-	}
+	s.cut(r, nil)
 }
 
-// cut removes r, and returns the place of the first span after it, like search.
-func (s *Spans[V]) cut(r share.Range) (c, i int) {
+// cut removes r, and returns the place of the first span after it, like search. Unless removed is nil, it
+// gets each value with the number of offsets that lose it.
+func (s *Spans[V]) cut(r share.Range, removed func(offsets int64, old *V)) (c, i int) {
+	note := func(span *Span[V]) {
+		n := span.Within(r).Len()
+		s.offsets -= n
+		if removed != nil {
+			removed(n, &span.Value)
+		}
+	}
+
 	for {
 		c, i = s.search(r.First)
-		if c == len(s.chunks) || s.chunks[c][i].First >= r.Next {
+		if c == len(s.chunks) || s.chunks[c][i].First >= r.Next || r.Len() == 0 {
 			return c, i
 		}
 
 		chunk := s.chunks[c]
 		span := chunk[i]
-		s.offsets -= span.Within(r).Len()
+		note(&chunk[i])
 
 		switch {
 		case span.First < r.First && span.Next > r.Next:
@@ -138,7 +165,7 @@ func (s *Spans[V]) cut(r share.Range) (c, i int) {
 		default:
 			end := i + 1
 			for ; end < len(chunk) && chunk[end].Next <= r.Next; end++ {
-				s.offsets -= chunk[end].Len()
+				note(&chunk[end])
 			}
 			s.remove(c, i, end)
 		}
@@ -149,7 +176,7 @@ func (s *Spans[V]) cut(r share.Range) (c, i int) {
 func (s *Spans[V]) insert(c, i int, span Span[V]) {
 	if c == len(s.chunks) {
 		if c == 0 || len(s.chunks[c-1]) == chunkMax {
-			s.chunks = append(s.chunks, nil)
+			s.chunks = append(s.chunks, make([]Span[V], 0, min(1+c*chunkMax, chunkMax)))
 		}
 		c = len(s.chunks) - 1
 		i = len(s.chunks[c])
