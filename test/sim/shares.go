@@ -43,7 +43,7 @@ var shareBugs = []replicaBug{
 		{"!span.Value.deadline.IsZero() && matches(span.Value)", "matches(span.Value)"},
 	}, 30},
 	{"shares: a last attempt comes with other records", shareQueueDir + "acquire.go", []edit{
-		{"(last || s.lastAttempt)", "last"},
+		{"(last || s.lastAttempt)", "s.lastAttempt"},
 	}, 10},
 	{"shares: a muted session loses its locks", shareQueueDir + "locks.go", []edit{
 		{"l.deadline.Add(l.session.holder.Paused())", "l.deadline"},

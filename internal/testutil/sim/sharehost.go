@@ -20,6 +20,7 @@ import (
 type shareHost struct {
 	*host
 	world *world
+	term  batch.Term
 }
 
 // Shares implements partition.Host.
@@ -29,11 +30,14 @@ func (h *host) Shares() sharequeue.Host {
 		w.fail("node %d group %d serves share groups, but has had no request", m.process.node.id, m.spec.group)
 	}
 
-	m.shareHost = &shareHost{host: h, world: w}
-	if began, leader := w.timeOfDay(), m.shareHost; !w.healed {
+	// A Leader that follows another in the same term also knows the frames in flight, unlike the model.
+	leader := &shareHost{host: h, world: w, term: m.raft.Leadership().Term}
+	if began := w.timeOfDay(); !w.healed && (m.shareHost == nil || m.shareHost.term != leader.term) {
 		w.after(w.between(0, 50*time.Millisecond), func() { leader.checkDelays(began) })
 	}
-	return m.shareHost
+
+	m.shareHost = leader
+	return leader
 }
 
 func (h *shareHost) queue(group string) *shareQueue { return h.member.spec.ledger.shares.queues[group] }
@@ -75,8 +79,7 @@ func (h *shareHost) checkDelays(began time.Time) {
 	var all []share.Progress
 	asked := m.spec.ledger.last()
 	w.calls.begin(m.process, time.Second, func(ctx context.Context) { all, _ = m.partition.Shares().Progress(ctx) }, func() {
-		// A Leader that follows another in the same term also knows the frames in flight.
-		if m.shareHost != h || !m.isCurrent() || asked != m.spec.ledger.last() || m.log.Segments().LastIndex() != asked {
+		if m.shareHost != h || !m.isCurrent() || asked != m.spec.ledger.last() {
 			return
 		}
 
