@@ -44,7 +44,7 @@ var shareBugs = []replicaBug{
 	}, 30},
 	{"shares: a last attempt comes with other records", shareQueueDir + "acquire.go", []edit{
 		{"(last || s.lastAttempt)", "s.lastAttempt"},
-	}, 10},
+	}, 100},
 	{"shares: a muted session loses its locks", shareQueueDir + "locks.go", []edit{
 		{"l.deadline.Add(l.session.holder.Paused())", "l.deadline"},
 	}, 10},
@@ -121,7 +121,7 @@ var shareDrillBugs = []drillBug{
 		"internal/backup/restore.go": {{"commits.replaceStateIDs(r.Random)", "error(nil)"}},
 	}, "a share group has skipped a record", 30}},
 	{"offsets with dead letters are lost and used again", "plain", nodeBug{"nodes: shares: a dead letter's key names only the offset", overlay{
-		"internal/cluster/deadletter/failures.go": {{"f.offset, b.origin)", "f.offset, b.origin[:0])"}},
+		"internal/cluster/deadletter/failures.go": {{"id, f.offset, origin)", "id, f.offset, origin[:0])"}},
 	}, "a share group has skipped a record", 30}},
 }
 
