@@ -132,11 +132,12 @@ func TestRejectedAndExhaustedRecordsOfEachCodecGetDeadLetters(t *testing.T) {
 		}
 		c.await(c.metrics(3), `oncemq_share_group_lag{group="billing",partition="2",topic="payments"} 0`)
 
-		// The series end with their group.
+		// The series end with their group. Its dead letters and its settings stay, and so does their count.
 		deleted, err := c.admin.DeleteGroup(t.Context(), shareGroup)
 		c.must(cmp.Or(err, deleted.Err))
 		pass(3 * time.Minute)
-		if got := c.metrics(1)(); got != "oncemq_share_group_partitions_unlisted 0\n" {
+		const open = `oncemq_share_group_open_dead_letters{group="billing",partition="0",topic="dlq.billing"} 6` + "\n"
+		if got := c.metrics(1)(); got != open+"oncemq_share_group_partitions_unlisted 0\n" {
 			t.Errorf("metrics after the group's deletion:\n%s", got)
 		}
 	})
