@@ -114,7 +114,7 @@ func TestShareGroupThatAWorkerCreatesIsSafe(t *testing.T) {
 		var failures []time.Time
 		var others []string
 		worker := c.client(kgo.ShareGroup(shareGroup), kgo.ConsumeTopics(queueTopic))
-		c.poll(worker, 31*time.Minute, func(r *kgo.Record) {
+		c.poll(worker, 37*time.Minute, func(r *kgo.Record) {
 			switch string(r.Value) {
 			case "failing":
 				failures = append(failures, time.Now())
@@ -132,9 +132,9 @@ func TestShareGroupThatAWorkerCreatesIsSafe(t *testing.T) {
 			t.Fatalf("got %q and %d attempts of the failing record, want %q and more than 10", others, len(failures), want)
 		}
 		for i := range len(failures) - 1 {
-			// The release can wait for the client's fetch in flight.
+			// Jitter adds up to a fifth, and the release can wait for the client's fetch in flight.
 			want := min(5*time.Second<<i, 5*time.Minute)
-			if got := failures[i+1].Sub(failures[i]); got < want || got > want+10*time.Second {
+			if got := failures[i+1].Sub(failures[i]); got < want || got > want+want/5+10*time.Second {
 				t.Errorf("the delay after attempt %d is %v, want %v", i+1, got, want)
 			}
 		}
