@@ -21,7 +21,7 @@ const (
 	// cacheTime is how long a batch stays after it was read, however often it is used.
 	cacheTime = 10 * time.Second
 
-	// The memory of a cachedBatch without its slices, and of an indexEntry.
+	// The memory of a cachedBatch without the slices of its content, and of an indexEntry.
 	cachedBatchBytes = 512
 	indexEntryBytes  = 16
 )
@@ -43,6 +43,9 @@ type logView struct {
 
 // batchCache keeps the batches that fetches have decoded for a part of their records, so that the
 // fetches of the other records neither read nor decode them. It is safe for concurrent use.
+//
+// Of a batch that is too large, or has had to make room, it keeps the header. That tells fetches to send
+// the batch whole, which costs far less than decoding it each time.
 type batchCache struct {
 	limit int64
 
@@ -50,18 +53,21 @@ type batchCache struct {
 	views map[logView][]*cachedBatch // ascending by offset
 	// queue has all batches, oldest first, which is the order in which they leave.
 	queue []*cachedBatch
-	bytes int64
+	// evicted is the number of batches at the beginning of queue that have given up their content.
+	evicted int
+	bytes   int64
 	// expiring means that a timer will call expire.
 	expiring bool
 	now      func() time.Time
 }
 
-// cachedBatch never changes, so a fetch can go on using one that has left the cache.
 type cachedBatch struct {
-	decoded
 	view    logView
-	bytes   int64
+	header  batch.Header
 	expires time.Time
+	// content may be nil. What it points to never changes, so a fetch can go on using it after an eviction.
+	content      *decoded
+	contentBytes int64
 }
 
 func (c *batchCache) init(limit int64, now func() time.Time) {
@@ -70,16 +76,17 @@ func (c *batchCache) init(limit int64, now func() time.Time) {
 	c.views = make(map[logView][]*cachedBatch)
 }
 
-// find returns the batch that spans an offset, or nil.
-func (c *batchCache) find(view logView, offset batch.Offset) *decoded {
+// find returns the header of the batch that spans an offset, and its content if that is cached too.
+// The header of an unknown batch is zero.
+func (c *batchCache) find(view logView, offset batch.Offset) (batch.Header, *decoded) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	batches := c.views[view]
 	if at := searchBatches(batches, offset); at < len(batches) && batches[at].header.BaseOffset <= offset {
-		return &batches[at].decoded
+		return batches[at].header, batches[at].content
 	}
-	return nil
+	return batch.Header{}, nil
 }
 
 // searchBatches returns the position of the first batch that ends above an offset.
@@ -87,47 +94,72 @@ func searchBatches(batches []*cachedBatch, offset batch.Offset) int {
 	return sort.Search(len(batches), func(i int) bool { return batches[i].header.NextOffset() > offset })
 }
 
-// add keeps a copy of a stored batch, unless it is too small, too large or known.
+// add keeps a copy of a stored batch, unless it is too small or cached already.
 func (c *batchCache) add(view logView, d *decoded) {
-	size := int64(cachedBatchBytes + len(d.stored) + indexEntryBytes*cap(d.index))
-	if d.header.Codec() != 0 {
-		size += int64(len(d.plain))
-	}
-	if d.header.Count == 1 || len(d.plain) < cachedBytesMin || size > c.limit/2 || c.find(view, d.header.BaseOffset) != nil {
+	if _, cached := c.find(view, d.header.BaseOffset); cached != nil || d.header.Count == 1 || len(d.plain) < cachedBytesMin {
 		return
 	}
 
-	b := &cachedBatch{decoded: *d, view: view, bytes: size}
-	b.stored = bytes.Clone(d.stored)
-	b.plain = b.stored[batch.HeaderSize:]
+	size := int64(len(d.stored) + indexEntryBytes*cap(d.index))
 	if d.header.Codec() != 0 {
-		b.plain = bytes.Clone(d.plain)
+		size += int64(len(d.plain))
 	}
-	c.insert(b)
+	if size > c.limit/2 {
+		c.addHeader(view, d.header)
+		return
+	}
+
+	content := *d
+	content.stored = bytes.Clone(d.stored)
+	content.plain = content.stored[batch.HeaderSize:]
+	if d.header.Codec() != 0 {
+		content.plain = bytes.Clone(d.plain)
+	}
+	c.insert(&cachedBatch{view: view, header: d.header, content: &content, contentBytes: size})
+}
+
+// addHeader notes a batch that was decoded, and whose content cannot be kept.
+func (c *batchCache) addHeader(view logView, h batch.Header) {
+	c.insert(&cachedBatch{view: view, header: h})
 }
 
 func (c *batchCache) insert(b *cachedBatch) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	// Another fetch may have added the batch meanwhile.
 	batches := c.views[b.view]
 	at := searchBatches(batches, b.header.BaseOffset)
-	if at < len(batches) && batches[at].header.BaseOffset < b.header.NextOffset() {
+	switch {
+	case at == len(batches) || batches[at].header.BaseOffset >= b.header.NextOffset():
+		c.views[b.view] = slices.Insert(batches, at, b)
+	case batches[at].header == b.header && batches[at].content == nil && b.content != nil:
+		batches[at] = b // its predecessor stays in the queue
+	default: // another fetch has added the batch
 		return
 	}
 
 	b.expires = c.now().Add(cacheTime)
-	c.views[b.view] = slices.Insert(batches, at, b)
 	c.queue = append(c.queue, b)
-	c.bytes += b.bytes
-	for c.bytes > c.limit {
-		c.removeOldest()
-	}
+	c.bytes += cachedBatchBytes + b.contentBytes
+	c.shrink()
 
 	if !c.expiring {
 		c.expiring = true
 		time.AfterFunc(cacheTime, c.expire)
+	}
+}
+
+// shrink evicts the oldest contents until the cache is within its limit. Headers may fill a quarter of it.
+func (c *batchCache) shrink() {
+	for int64(len(c.queue))*cachedBatchBytes > c.limit/4 {
+		c.removeOldest()
+	}
+
+	for ; c.bytes > c.limit; c.evicted++ {
+		b := c.queue[c.evicted]
+		c.bytes -= b.contentBytes
+		b.content = nil
+		b.contentBytes = 0
 	}
 }
 
@@ -151,13 +183,16 @@ func (c *batchCache) removeOldest() {
 	b := c.queue[0]
 	c.queue[0] = nil
 	c.queue = c.queue[1:]
-	c.bytes -= b.bytes
+	c.evicted = max(c.evicted-1, 0)
+	c.bytes -= cachedBatchBytes + b.contentBytes
 
+	// A successor is younger than b, so the view has one of the two.
 	batches := c.views[b.view]
-	if len(batches) == 1 {
+	switch at := searchBatches(batches, b.header.BaseOffset); {
+	case batches[at] != b:
+	case len(batches) == 1:
 		delete(c.views, b.view)
-		return
+	default:
+		c.views[b.view] = slices.Delete(batches, at, at+1)
 	}
-	at := searchBatches(batches, b.header.BaseOffset)
-	c.views[b.view] = slices.Delete(batches, at, at+1)
 }

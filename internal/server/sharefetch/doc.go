@@ -27,6 +27,6 @@
 //  4. An offset is described as a gap only if a read has proved that it has no record to deliver.
 //  5. Once acknowledgments may have been proposed, their only error is NOT_LEADER_OR_FOLLOWER.
 //  6. A request that waits for records holds none in memory.
-//  7. A response has a record that it has not acquired only in a batch that cannot be decoded, or that is
-//     no larger than its acquired records without compression.
+//  7. A response has a record that it has not acquired only in a batch that cannot be decoded, that
+//     the cache could not keep, or that is no larger than its acquired records without compression.
 package sharefetch

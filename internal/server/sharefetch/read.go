@@ -49,7 +49,7 @@ func (f *call) read(p *partition, readCommitted bool, found *description) (err e
 	}}
 	for more := true; more && !found.complete(); {
 		offsets := found.beginRead()
-		if cached := f.cache.find(r.trimmer.view, offsets.First); cached != nil {
+		if _, cached := f.cache.find(r.trimmer.view, offsets.First); cached != nil {
 			more = r.readCached(cached)
 		} else {
 			more, err = r.readLog(offsets)

@@ -46,7 +46,7 @@ func (t *trimmer) keepDescribed(dst, batches []byte, aborted []txnstate.Listed, 
 func (t *trimmer) describe(dst, b []byte, h batch.Header, d *description) []byte {
 	var records share.Ranges
 	if !d.needsRecords(h) {
-		if records = d.add(h, nil); records.Len() == int64(h.Count) {
+		if records = d.add(h, nil); t.staysWhole(h, records) {
 			return appendMoved(dst, b)
 		}
 	}
@@ -62,12 +62,14 @@ func (t *trimmer) describe(dst, b []byte, h batch.Header, d *description) []byte
 		}
 		dst = content.appendTrimmed(dst, records)
 	})
+	if err == nil {
+		return dst
+	}
+	t.cache.addHeader(t.view, h)
 
 	// Without keys, a batch that cannot be decoded proves no gap. It is delivered whole, so that its members
 	// see the error and the delivery limit applies.
 	switch {
-	case err == nil:
-		return dst
 	case d.hasher != nil:
 		d.fail()
 		return dst
@@ -103,16 +105,26 @@ func (t *trimmer) appendTrimmed(dst, b []byte, h batch.Header, records share.Ran
 	if len(records) == 0 {
 		return dst
 	}
-	if records.Len() < int64(h.Count) && t.decode(b, h, func(content *decoded) { dst = content.appendTrimmed(dst, records) }) == nil {
+	if !t.staysWhole(h, records) && t.decode(b, h, func(content *decoded) { dst = content.appendTrimmed(dst, records) }) == nil {
 		return dst
 	}
 	return appendMoved(dst, b)
 }
 
+// staysWhole reports whether a batch is sent without decoding: if all its records are needed, or if it
+// was decoded lately and the cache could not keep the result.
+func (t *trimmer) staysWhole(h batch.Header, records share.Ranges) bool {
+	if records.Len() >= int64(h.Count) {
+		return true
+	}
+	known, content := t.cache.find(t.view, h.BaseOffset)
+	return known == h && content == nil
+}
+
 // decode calls use with the content of batch b, which is valid only during the call.
 func (t *trimmer) decode(b []byte, h batch.Header, use func(*decoded)) error {
 	// The header has the CRC, so it differs if b is trimmed or compacted.
-	if cached := t.cache.find(t.view, h.BaseOffset); cached != nil && cached.header == h {
+	if known, cached := t.cache.find(t.view, h.BaseOffset); cached != nil && known == h {
 		defer t.meter.StartWork().End()
 		use(cached)
 		return nil
