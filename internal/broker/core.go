@@ -221,6 +221,7 @@ func (c *Core) startCoordinators(env node.Env, v settings.Values, memory memlimi
 
 	groups := groupsConfig(v)
 	groups.Transactions = c.Calls
+	groups.Offsets.Memory = memory
 	c.Groups = coordinator.New(groups, n, env.Random, env.Logger, env.Clock.Now)
 
 	c.Transactions = txncoord.New(txncoord.Config{

@@ -84,6 +84,10 @@ func (p Plan) TransactionState(partitions int, ceiling int64) int64 {
 // again. Only an outage fills it.
 func (p Plan) UnfinishedRecords() int64 { return p.allowance(4, 1024*mib) }
 
+// Deliveries sizes the deliveries that share groups have brought from another cluster, in each partition
+// of __consumer_offsets. Only a standby or a restored cluster has any, and few partitions have many.
+func (p Plan) Deliveries() int64 { return p.allowance(8, 128*mib) }
+
 // HugeBuffer returns the size above which one allocation on top of a full heap could exceed the
 // limit, or 0 without a limit.
 func (p Plan) HugeBuffer() int64 { return p.Limit / 15 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/share"
@@ -15,10 +16,13 @@ const (
 	// progressTimeout limits one ShareProgress or ExportShares, and progressCalls its calls in flight to each node.
 	progressTimeout = 10 * time.Second
 	progressCalls   = 256
-	// exportCalls replaces progressCalls in ExportShares. So many of the largest replies fit a node's queue
-	// for one peer, which drops further ones.
-	exportCalls = 16
 )
+
+// exportCalls replaces progressCalls in ExportShares. So many of the largest replies fit a node's queue
+// for one peer, which drops further ones. The leader's node is assumed to have this node's memory limit.
+func exportCalls(memory memlimit.Plan) int {
+	return int(max(memory.PeerQueue()/share.DeliveriesBytesMax, 1))
+}
 
 // ShareProgress implements request.Node.
 func (s *Service) ShareProgress(ctx context.Context, group string, partitions []metadata.PartitionID) []share.LeaderProgress {
@@ -29,7 +33,8 @@ func (s *Service) ShareProgress(ctx context.Context, group string, partitions []
 
 // ExportShares implements request.Node.
 func (s *Service) ExportShares(ctx context.Context, group string, partitions []metadata.PartitionID, reserve func(bytes int) error) []share.LeaderProgress {
-	return s.askLeaders(ctx, partitions, exportCalls, func(ctx context.Context, p metadata.PartitionID) share.LeaderProgress {
+	calls := exportCalls(s.parts.Memory)
+	return s.askLeaders(ctx, partitions, calls, func(ctx context.Context, p metadata.PartitionID) share.LeaderProgress {
 		// Once the response is full, no leader should encode deliveries for it.
 		if err := cmp.Or(s.parts.Node.Topics().Version().Require(metadata.Version6), reserve(0)); err != nil {
 			return share.LeaderProgress{Err: err}

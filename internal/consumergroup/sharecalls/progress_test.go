@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
@@ -92,4 +93,12 @@ func TestProgressHasTheDelayedRecords(t *testing.T) {
 			t.Errorf("progress = %+v, want 3 delayed records", got)
 		}
 	})
+}
+
+func TestExportsInFlightFitThePeerQueue(t *testing.T) {
+	for limit, want := range map[int64]int{0: 16, 768 << 20: 16, 256 << 20: 5, 32 << 20: 1} {
+		if got := exportCalls(memlimit.Plan{Limit: limit}); got != want {
+			t.Errorf("with a memory limit of %d MiB: %d calls, want %d", limit>>20, got, want)
+		}
+	}
 }

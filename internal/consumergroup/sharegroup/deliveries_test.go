@@ -52,8 +52,10 @@ func TestDeliveriesMustFitABatchOfTheCoordinator(t *testing.T) {
 }
 
 func TestDeliveriesHaveALimitOfTheirOwn(t *testing.T) {
-	const fitting = store.DeliveriesBytesMax / share.DeliveriesBytesMax
+	const fitting = 8 // in an eighth of the memory limit
 	s := newShard(t)
+	s.memory.Limit = 256 << 20
+	s.load(nil)
 	s.createTopic("wide", fitting+1)
 	largest := share.Deliveries(strings.Repeat("x", share.DeliveriesBytesMax))
 	put := func(index int32, d share.Deliveries) error {

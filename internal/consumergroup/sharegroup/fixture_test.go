@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
@@ -36,6 +37,7 @@ func (s *topicSet) Names() []string { return slices.Sorted(maps.Keys(s.byName)) 
 type shard struct {
 	*Groups
 	t           testing.TB
+	memory      memlimit.Plan // of the next load
 	consumers   *consumer.Groups
 	topics      *topicSet
 	log         []store.Record
@@ -58,7 +60,7 @@ func newShard(t testing.TB) *shard {
 
 // load replaces the state by that of a log, and returns the number of records that it has skipped.
 func (s *shard) load(log []store.Record) (skipped int) {
-	offsets := store.New(store.Settings{OffsetsRetention: retention}, func() store.Timestamp { return store.Timestamp(s.now) })
+	offsets := store.New(store.Settings{OffsetsRetention: retention, Memory: s.memory}, func() store.Timestamp { return store.Timestamp(s.now) })
 	memberID := func() string { return "id" }
 	classics := classic.New(offsets, classic.Settings{SessionTimeoutMax: sessionTimeout, MaxSize: 10}, memberID)
 	s.consumers = consumer.New(classics, consumer.DefaultSettings(), func(string) consumer.Timing { return consumer.DefaultTiming() }, memberID)

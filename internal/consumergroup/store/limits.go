@@ -19,12 +19,15 @@ const (
 	softLimitBytes = StateBytesMax / 2
 	// hardLimitBytes also stops small owners. Every owner is small again after a load.
 	hardLimitBytes = StateBytesMax + softLimitBytes
-	// DeliveriesBytesMax limits the deliveries of all positions. They do not count toward the other limits,
-	// so that a few large queues cannot stop the other groups of a standby or a restored cluster.
-	DeliveriesBytesMax = 32 * share.DeliveriesBytesMax
 	// groupBytes is the approximate size of an empty group.
 	groupBytes = 1 << 10
 )
+
+// deliveriesBytesMax limits the deliveries of all positions. They do not count toward the other limits,
+// so that a few large queues cannot stop the other groups of a standby or a restored cluster.
+func (s *Store) deliveriesBytesMax() int {
+	return int(max(s.settings.Memory.Deliveries(), share.DeliveriesBytesMax))
+}
 
 // usage says who holds a Store's state, in bytes.
 type usage struct {

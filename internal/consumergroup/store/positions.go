@@ -117,8 +117,6 @@ func (s *Store) CanStorePosition(group string, p Partition) bool {
 	return s.canStore(group, Commit{Partition: p})
 }
 
-var errDeliveriesLimit = fmt.Errorf("%w: the coordinator holds at most %d MiB of deliveries", ErrMetadataTooLarge, DeliveriesBytesMax>>20)
-
 // CheckDeliveries returns an error unless the limits allow the deliveries of a position. Replacing
 // deliveries with no larger ones always fits.
 func (s *Store) CheckDeliveries(group string, c Commit) error {
@@ -131,8 +129,8 @@ func (s *Store) CheckDeliveries(group string, c Commit) error {
 	switch {
 	case c.RecordBytes(group)+headerBytes > s.BatchLimit():
 		return ErrMetadataTooLarge
-	case more > 0 && s.usage.deliveries+more > DeliveriesBytesMax:
-		return errDeliveriesLimit
+	case more > 0 && s.usage.deliveries+more > s.deliveriesBytesMax():
+		return fmt.Errorf("%w: the coordinator holds at most %d MiB of deliveries", ErrMetadataTooLarge, s.deliveriesBytesMax()>>20)
 	}
 	return nil
 }

@@ -31,6 +31,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
@@ -64,6 +65,8 @@ type Settings struct {
 	OffsetsRetention  Millis // offsets.retention.minutes
 	// offsets.retention.check.interval.ms; 0: OffsetsRetention
 	OffsetsInterval Millis
+	// Memory sizes the limit of deliveries.
+	Memory memlimit.Plan
 }
 
 // Store holds the consumer groups of one partition of __consumer_offsets. It is not safe for
