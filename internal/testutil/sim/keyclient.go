@@ -93,6 +93,7 @@ type keyedSend struct {
 	sent     time.Duration
 	step     int          // the event that sent it
 	after    raftid.Index // the last committed entry when it was sent
+	applied  raftid.Index // the last entry that the leader had applied then, which may be below after
 	oneWay   bool         // it has acks=0
 	refused  bool         // no attempt can have been accepted
 	verdict  *verdict     // nil until it is committed
@@ -132,6 +133,11 @@ func (s *keyedSend) appendRecord(b []byte, delta int32) []byte {
 func (k *keyModel) newSend(id batch.Identity, first history.Value, count int32, messages []*message) *keyedSend {
 	w := k.world
 	s := &keyedSend{number: len(k.sends), messages: messages, first: first, sent: w.now, step: w.trace.steps, after: k.ledger.last()}
+	s.applied = s.after
+	if leader := w.leader(k.spec); leader != nil {
+		s.applied = min(s.applied, leader.log.AppliedIndex())
+	}
+
 	if earlier := k.earlierSend(); messages == nil && earlier != nil && len(earlier.messages) >= int(count) && w.chance(w.swarm.Resend) {
 		s.messages = earlier.messages[w.rng.IntN(len(earlier.messages)-int(count)+1):][:count]
 	}

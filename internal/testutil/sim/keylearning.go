@@ -100,8 +100,11 @@ func (key *storedKey) countsAt(index raftid.Index, floor, next batch.Offset) boo
 }
 
 // learnedAfter reports whether the key was learned while a send was under way. The leader finds a
-// learned key only once its step is applied, so the send may be stored behind that step.
-func (key *storedKey) learnedAfter(s *keyedSend) bool { return key.learned && key.at.step >= s.step }
+// learned key only once it has applied that step, which a follower may do earlier. So the send may be
+// stored behind that step.
+func (key *storedKey) learnedAfter(s *keyedSend) bool {
+	return key.learned && (key.at.step >= s.step || key.at.index > s.applied)
+}
 
 // checkLearningEnd checks that no record below the key floor is left to learn.
 func (k *keyModel) checkLearningEnd() error {

@@ -25,6 +25,7 @@ import (
 // keyModel follows the committed log of one partition.
 type keyModel struct {
 	world     *world
+	spec      *groupSpec
 	ledger    *ledger
 	table     *table
 	partition int32
@@ -114,7 +115,7 @@ func (v *verdict) rejects(s *keyedSend) bool {
 
 func newKeyModel(w *world, spec *groupSpec) *keyModel {
 	return &keyModel{
-		world: w, ledger: spec.ledger, table: spec.ledger.machine.(*table), partition: spec.id().Partition,
+		world: w, spec: spec, ledger: spec.ledger, table: spec.ledger.machine.(*table), partition: spec.id().Partition,
 		byIdentity: map[batch.Identity]*keyedSend{}, byText: map[string][]*storedKey{},
 		freeReplies: map[freeReply]int{}, outdated: map[freeReply]bool{},
 	}

@@ -17,6 +17,8 @@ func TestRegressionSeeds(t *testing.T) {
 	}{
 		{44, "a segment that became active again after a truncation was never rolled"},
 		{565, "a read of a pinned prefix file after its release was reported as corruption"},
+		{ShareSeeds + 201, "the model counted a learned key that only a follower had applied"},
+		{ShareSeeds + 615, "the model overlooked an aborted batch with the clean point inside"},
 	} {
 		if !report(t, runSeed(t, row.seed, Options{})) {
 			t.Log("this seed previously found: " + row.what)

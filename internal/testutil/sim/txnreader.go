@@ -118,7 +118,8 @@ func (l *ledger) checkFiltered(data []byte, listed []txnstate.Listed, cleanPoint
 		case !h.Control() && dropped != p.aborted():
 			return fmt.Errorf("with the list %x, a consumer drops offset %d: %t, want %t", listed, h.BaseOffset, dropped, p.aborted())
 		}
-		if p.aborted() && h.BaseOffset >= cleanPoint && !slices.Contains(seen, p) {
+		// DeleteRecords can leave the clean point inside a batch, which is then still in the Raft log.
+		if p.aborted() && h.NextOffset() > cleanPoint && !slices.Contains(seen, p) {
 			seen, want = append(seen, p), append(want, txnstate.Listed{ProducerID: p.ID, FirstOffset: h.BaseOffset})
 		}
 		data = data[h.Size:]
