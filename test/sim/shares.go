@@ -89,7 +89,7 @@ var shareBugs = []replicaBug{
 		{"k.known = k.hints[kept]", ""},
 	}, 30},
 	{"shares: ordered: a failed head frees its key", shareQueueDir + "deadletters.go", []edit{
-		{"span.Value.Status = sharestate.Held", "q.finish(span.Range)\nif true { continue }"},
+		{"q.hold(span)", "q.finish(span.Range)"},
 	}, 10},
 	{"shares: ordered: a late retry applies to a later failure", shareQueueDir + "holds.go", []edit{
 		{" || r.Retries != head.Retries", ""},

@@ -18,6 +18,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"slices"
+	"sort"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
@@ -49,7 +50,11 @@ type List []Range
 // Records returns how many offsets from first to before next are in no gap.
 func (l List) Records(first, next batch.Offset) int64 {
 	records := max(next-first, 0)
-	for _, gap := range l {
+	from := sort.Search(len(l), func(i int) bool { return l[i].Next > first })
+	for _, gap := range l[from:] {
+		if gap.First >= next {
+			break
+		}
 		records -= max(min(gap.Next, next)-max(gap.First, first), 0)
 	}
 	return int64(records)

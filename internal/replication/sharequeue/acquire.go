@@ -44,7 +44,10 @@ func (q *queue) acquire(now time.Time, a Acquisition) {
 	}
 	d := &delivery{Acquisition: a, session: s, group: q.group}
 	q.deliverRead(d)
-	if d.records == 0 {
+
+	// A scan that only passes over records waits for its frame too. Behind a long backlog, one member would
+	// otherwise propose frames faster than a slow disk commits them.
+	if d.records == 0 && (!scans || q.frames.next.empty()) {
 		a.Done(nil, nil)
 		return
 	}
@@ -146,7 +149,7 @@ func (q *queue) lock(d *delivery, r share.Acquired) {
 // Otherwise commits that outlast their fetches would use up a record's attempts. That delivery still
 // needs a frame, whose commit proves that no other leader has delivered the records.
 func (q *queue) send(now time.Time, d *delivery, err error) {
-	if err != nil || q.group != d.group { // either way, the locks are gone
+	if err != nil || q.group != d.group || d.records == 0 { // in each case, it has no locks
 		d.Done(nil, err)
 		return
 	}

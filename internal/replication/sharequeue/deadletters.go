@@ -39,9 +39,7 @@ func (q *queue) fail(r share.Range, status sharestate.Status) {
 func (q *queue) giveUp(r share.Range, withoutLetter bool) {
 	for _, span := range slices.Collect(q.group.Unfinished(r)) {
 		if span.Value.Key != share.NoKey {
-			span.Value.Status = sharestate.Held
-			q.change(span.Range, span.Value)
-			q.trimHints(span.Value)
+			q.hold(span)
 			continue
 		}
 

@@ -1,6 +1,10 @@
 package sharequeue
 
-import "github.com/oncemq/oncemq/internal/kafka/share"
+import (
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
 
 // This file finishes the offsets that have no record to deliver, and counts the records that retention,
 // DeleteRecords or compaction has removed before the group could finish them.
@@ -24,8 +28,7 @@ func (q *queue) finishDeleted() {
 	}
 
 	for _, r := range listed {
-		q.takeAvailable(r)
-		q.finish(r.Range)
+		q.finishMissing(r)
 		q.frames.countDeleted(r.First, l.records(r.Range))
 	}
 
@@ -46,9 +49,26 @@ func (q *queue) finishGap(gap share.Range) {
 	}
 
 	for _, r := range q.available(gap.Within(q.readable())) {
-		q.takeAvailable(r)
-		q.finish(r.Range)
+		q.finishMissing(r)
 		q.countCompacted(r.Range)
+	}
+}
+
+// finishMissing finishes available offsets that have no record. A head that an operator has reopened is held
+// again instead, because that operator expects it to be processed before its key continues.
+func (q *queue) finishMissing(r share.Acquired) {
+	q.takeAvailable(r)
+	if q.cursors == nil {
+		q.finish(r.Range)
+		return
+	}
+
+	for _, head := range slices.Collect(q.group.Unfinished(r.Range)) {
+		if head.Value.Retries > 0 {
+			q.hold(head)
+		} else {
+			q.finish(head.Range)
+		}
 	}
 }
 

@@ -11,6 +11,14 @@ import (
 // A key whose head has failed for good is held: its later records wait, until an operator reopens or
 // skips the head.
 
+// hold holds the key of a head that is neither locked nor in the pool.
+func (q *queue) hold(head sharestate.Change) {
+	head.Value.Status = sharestate.Held
+	head.Value.Returned = 0
+	q.change(head.Range, head.Value)
+	q.trimHints(head.Value)
+}
+
 // Holds lists up to limit of a group's held keys in the committed state, from an offset on.
 func (l *Leader) Holds(group string, from batch.Offset, limit int) (page share.Holds) {
 	g := l.committedGroup(group)

@@ -184,6 +184,50 @@ func holdBacklog(t testing.TB, backlog, arrivals batch.Offset) {
 	}
 }
 
+func TestKeysThatContinueOneByOneShareTheirRescans(t *testing.T) {
+	const keys, between = 50, 20_000
+	f := newOrderedFixture(t, "")
+	f.keyAt = func(at batch.Offset) share.KeyHash { return share.KeyHash(1 + at%(keys+between)) }
+	f.observe(func(l *Log) { l.HighWatermark = keys })
+	f.ackAll(share.Reject, f.fetch(sessionID(1), upTo(keys)))
+
+	drain := func() {
+		for r := f.fetchUntilDelivery(1, 50); len(r.acquired) > 0; r = f.fetchUntilDelivery(1, 50) {
+			f.ackAll(share.Accept, r)
+		}
+	}
+	f.observe(func(l *Log) { l.HighWatermark = 2*keys + between })
+	drain()
+
+	f.failOver()
+	f.scanned = 0
+	for at := range batch.Offset(keys) {
+		f.wantResolved(share.Applied, false, share.Head{Offset: at})
+		drain()
+	}
+	if f.wantStart(2*keys + between); f.scanned > 2*between {
+		t.Errorf("%d records were scanned again in a log of %d", f.scanned, f.log.HighWatermark)
+	}
+}
+
+func TestScanThatDeliversNothingWaitsForItsFrame(t *testing.T) {
+	f := newOrderedFixture(t, "AAAB")
+	f.ackAll(share.Reject, f.fetch(sessionID(1), upTo(1)))
+
+	f.slowDisk = true
+	r := newFetch(sessionID(1), upTo(1))
+	r.err = errNoResponse
+	a := f.describe(r, Offer{Turn: share.Ranges{offsets(1, 2)}, Secret: f.committed.Groups()[0].Secret})
+	f.step(func(now time.Time) { f.leader.Acquire(now, a) })
+	if !errors.Is(r.err, errNoResponse) {
+		t.Fatalf("the scan has ended with %v before its commit", r.err)
+	}
+
+	f.slowDisk = false
+	f.run()
+	f.want(r, nothing)
+}
+
 func TestLateRescanDoesNotSkipARecord(t *testing.T) {
 	f := newOrderedFixture(t, "AAAA")
 	f.budget.hints.Store(0)
@@ -215,7 +259,10 @@ func TestDeletedRecordsAreCountedAndOnlyAHeldKeyStays(t *testing.T) {
 			f.next("offset 7 (attempt 1)", share.Accept)
 			f.next(nothing, 0)
 
+			// A retry cannot deliver the deleted head, and must not let its key go on as if it had.
 			f.wantResolved(share.Applied, false, share.Head{})
+			f.next(nothing, 0)
+			f.wantResolved(share.Applied, true, share.Head{Retries: 1})
 			f.next("offset 6 (attempt 1)", share.Accept)
 			if f.wantStart(8); f.counts[share.Deleted] != 6 {
 				t.Errorf("%d records count as deleted, want 6", f.counts[share.Deleted])

@@ -2,6 +2,8 @@ package sharequeue
 
 import (
 	"iter"
+	"maps"
+	"slices"
 	"sort"
 	"time"
 
@@ -131,10 +133,17 @@ func (q *queue) rescan(a *Acquisition) {
 		}
 	}
 
-	// A key that is still seeking has no record in the rest of that range.
+	// The other keys have no record in the rest of the range that has their known offsets. A long rescan is
+	// worth telling all of them, or each would read the same offsets once its own head has finished.
 	q.endSearches()
-	for _, k := range c.seeking {
-		k.known = max(k.known, min(readAt(a.Read, max(k.known, passed.First)).Next, passed.Next))
+	keys := slices.Values(c.seeking)
+	if slices.ContainsFunc(a.Read, func(r share.Range) bool { return r.Within(passed).Len() >= scanMax/4 }) {
+		keys = maps.Values(c.keys)
+	}
+	for k := range keys {
+		if k.fullIn != c.count {
+			k.known = max(k.known, min(readAt(a.Read, max(k.known, passed.First)).Next, passed.Next))
+		}
 	}
 	q.endSearches()
 }

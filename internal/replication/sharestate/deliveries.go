@@ -53,7 +53,8 @@ func ValidDeliveries(d share.Deliveries) bool {
 	}
 
 	start := changes[0].First
-	return NewGroup("", share.Position{Start: start, Deliveries: d}).Deliveries(start) == d
+	g := NewGroup("", share.Position{Start: start, Deliveries: d})
+	return g.Deliveries(start) == d && g.validCursors()
 }
 
 // parseDeliveries returns the secret and the ascending changes of d. Both are zero if d is empty or

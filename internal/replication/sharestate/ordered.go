@@ -136,3 +136,22 @@ func (g *Group) rewindCursors(start batch.Offset) {
 		g.put(head)
 	}
 }
+
+// validCursors reports whether the cursors are such as a leader writes, and so counts on.
+func (g *Group) validCursors() bool {
+	seen := map[share.KeyHash]bool{}
+	for head := range g.Unfinished(AllOffsets) {
+		c := head.Value.Cursor
+		if c.Key == share.NoKey {
+			continue
+		}
+
+		alone := c.Last == 0 && c.Waiting == 0 && head.Value.Status != Seeking
+		followed := head.First < c.Last && c.Last < g.Next && c.Waiting > 0
+		if seen[c.Key] || head.Len() != 1 || !alone && !followed {
+			return false
+		}
+		seen[c.Key] = true
+	}
+	return true
+}

@@ -166,6 +166,26 @@ func TestOrderedDeliveriesApplyWholeOrNotAtAll(t *testing.T) {
 	}
 }
 
+func TestDeliveriesWithCursorsThatNoLeaderWritesAreInvalid(t *testing.T) {
+	for name, r := range map[string]Record{
+		"two heads of one key":     {Cursor: Cursor{Key: 1}},
+		"the last is the head":     {Cursor: Cursor{Key: 2, Last: 3, Waiting: 1}},
+		"the last is at the end":   {Cursor: Cursor{Key: 2, Last: 9, Waiting: 1}},
+		"no record waits":          {Cursor: Cursor{Key: 2, Last: 5}},
+		"there is nothing to seek": {Status: Seeking, Cursor: Cursor{Key: 2}},
+	} {
+		g := &Group{ID: testID}
+		g.SwitchOrder()
+		g.Next = 9
+		g.Apply(Change{Range: share.Range{Next: 1}, Value: Record{Cursor: Cursor{Key: 1}}})
+		g.Apply(Change{Range: share.Range{First: 3, Next: 4}, Value: r})
+
+		if ValidDeliveries(g.Deliveries(0)) {
+			t.Errorf("%s: the deliveries are accepted", name)
+		}
+	}
+}
+
 func TestLaterAttemptReplacesTheTimeOfAFailure(t *testing.T) {
 	g := &Group{}
 	failed := change(0, 1, Open, 1)

@@ -183,6 +183,7 @@ func (l *shareLog) checkHeld(o *shareOffset, at batch.Offset) error {
 		return nil
 	case r.status != statusOpen:
 		return l.checkLettered(o, at)
+	case r.retries > 0 && l.checkGone(o, at) == nil:
 	case !l.mayFailWithoutLetter(o, r):
 		return errors.New("it has not failed, or needs a dead letter")
 	}
@@ -236,11 +237,9 @@ func (l *shareLog) finishOrdered(i raftid.Index, o *shareOffset, at batch.Offset
 	case r.key == share.NoKey:
 		err = l.checkFinished(o, at)
 	case r.status == statusOpen && r.mayBeAccepted():
-	case r.status == statusOpen:
+	case r.status == statusOpen && r.retries == 0:
 		err = l.checkGone(o, at)
 		l.world.countIf(shareHeadsGone, len(r.delivered) > 0)
-	case l.checkResolved(o, at, false) == nil && l.checkGone(o, at) == nil:
-		r.resolved = i
 	default:
 		err = l.checkResolved(o, at, true)
 		l.world.counts[shareHeadsSkipped]++
