@@ -546,9 +546,25 @@ func (s *drill) recoverTwoSurvivors() {
 
 // createOnlyReplica creates a topic with one replica that readerGroup has read.
 func (s *drill) createOnlyReplica() *drillTopic {
+	s.awaitBalancing()
 	t := s.createWith(s.feature, "solo", topicSpec{replicas: [][]nodeID{{s.anyMember()}, {s.anyMember()}}})
 	s.fillAndConsume(t)
 	return t
+}
+
+// awaitBalancing returns once the cluster has balanced the replicas for each node that has joined, or else
+// after a while. A new topic then stays on the nodes that its creator has chosen.
+func (s *drill) awaitBalancing() {
+	pending := func(id nodeID) bool {
+		p := s.machines[id].process.Load()
+		if p == nil || p.broker.Load() == nil {
+			return false
+		}
+		return slices.ContainsFunc(p.broker.Load().Node.Topics().Nodes(), func(n metadata.Node) bool { return n.AwaitsBalancing })
+	}
+	for deadline := s.now() + repairMax; slices.ContainsFunc(s.members, pending) && s.now() < deadline; {
+		pause(time.Second)
+	}
 }
 
 // corruptOnlyReplica harms a file of a topic from createOnlyReplica whose name matches within.
