@@ -52,11 +52,12 @@ func TestHeldKeysAreDescribedAndFailAWorkerThatIsToEnd(t *testing.T) {
 		q.want("consume t --share-group w -e", 1, "^eve2\n", "share group w has 2 held keys with 5 records unfinished; see `oncemq group describe w`")
 		q.want("group describe w", 0, `^w: share group, ordered by key, Empty, 0 members, coordinator 1, lag 5, 2 open dead letters, 2 held keys`,
 			`HELD +BLOCKED\n`, `\nt +0 +0 +6 +5 +0 +0 +2 +3\n`,
-			`HELD KEY +RECORD +ATTEMPTS +WAITING\nann +t:0:0 +1 +3\n"?bob\\x1b"? +t:0:3 +1 +0\n`, "`oncemq group retry w RECORD`")
+			`HELD KEY +RECORD +ATTEMPTS +BLOCKED\nann +t:0:0 +1 +3\n"?bob\\x1b"? +t:0:3 +1 +0\n`, "`oncemq group retry w RECORD`")
 		q.want("group describe w --held 1", 0, `t:0:0 +1 +3\nand 1 more, which --held 2 lists\n`)
 		q.want("group describe w --held 1 --json", 0, `"ordered":true,"held_keys":2,"blocked":3,`,
 			`"holds":\[{"position":"t:0:0","topic":"t","partition":0,"offset":0,"retries":0,"attempts":1,"waiting":3,"key":"ann"}\]`)
 		q.want("group describe w --held -1", 2, "--held must be from 0")
+		q.want("group reset w --topic t --to end", 0, "the group has 2 held keys, and 3 records behind them")
 
 		// The new record waits for the held keys.
 		q.want("group alter w --config share.order=none", 0)

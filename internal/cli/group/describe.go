@@ -68,7 +68,7 @@ A further table lists the first held keys:
   HELD KEY   The record key; "?" if you may not read the topic, or the record is deleted or unreadable.
   RECORD     The failed record, as TOPIC:PARTITION:OFFSET.
   ATTEMPTS   Its deliveries since an operator last retried it.
-  WAITING    The key's later records, as far as the workers' fetches have read the partition.
+  BLOCKED    The key's later records, as far as the workers' fetches have read the partition.
 
 A share group has no "missed" line, because the partition's leader finishes deleted records. The
 leader logs "records were deleted before a share group finished them", and counts them in

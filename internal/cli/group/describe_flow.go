@@ -83,7 +83,7 @@ func printHeldKeys(out *bufio.Writer, g *adminclient.Group) {
 		return
 	}
 
-	t := cmdutil.NewTable("HELD KEY", "RECORD", "ATTEMPTS", "WAITING")
+	t := cmdutil.NewTable("HELD KEY", "RECORD", "ATTEMPTS", "BLOCKED")
 	for _, h := range g.Holds {
 		t.Add(formatHeldKey(h), h.Position, h.Attempts, h.Waiting)
 	}

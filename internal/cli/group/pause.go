@@ -52,8 +52,9 @@ Retention does not wait for a paused group. The command needs cluster version 6.
 
 func resumeCommand() *cobra.Command {
 	return new(pauseOptions).command(&cobra.Command{
-		Use:   "resume GROUP",
-		Short: "Restart the deliveries to a paused share group",
+		Use:        "resume GROUP",
+		SuggestFor: []string{"unpause"},
+		Short:      "Restart the deliveries to a paused share group",
 		Long: `Restart the deliveries to a share group after "oncemq group pause". Delays have gone on during the
 pause, so the records whose delays have ended are delivered at once.
 

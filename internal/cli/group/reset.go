@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
 	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
@@ -165,8 +166,23 @@ func (o *resetOptions) checkGroup(ctx context.Context, n *cmdutil.Reporter, c *c
 	case g.Value.IsShare():
 		o.share = true
 		n.Printf("after a reset, share group %s gets all records from the new offsets, even those that it has accepted", name)
+		o.warnOfHolds(ctx, n, c)
 	}
 	return nil
+}
+
+// warnOfHolds warns of the held keys, because the records behind those have no dead letter.
+func (o *resetOptions) warnOfHolds(ctx context.Context, n *cmdutil.Reporter, c *cmdutil.Connection) {
+	var held, blocked int64
+	for _, p := range c.SharePartitions(ctx, adminclient.OneGroup(o.group))[o.group].Value {
+		held += p.Held
+		blocked += p.Blocked
+	}
+
+	if held > 0 {
+		n.Printf("warning: the group has %s, and %s behind them; a reset ends the holds of its partitions, and never delivers "+
+			"those records that are below the new offsets", humanize.Count(held, "held key"), humanize.Count(blocked, "record"))
+	}
 }
 
 // namesMax limits the members listed in an error.
