@@ -99,6 +99,7 @@ var exceptions = []exception{
 	{"maporder", "internal/kafka/letterlog/ledger.go:forgetRetries", "resets each entry independently"},
 	{"maporder", "internal/replication/partition/replica.go:setStatus", "wakes each watcher independently"},
 	{"maporder", "internal/replication/reorder/gaps.go:BeginFailover", "resets each entry independently"},
+	{"maporder", "internal/replication/sharequeue/scans.go:rescan", "updates each key by itself"},
 	{"maporder", "internal/server/fetch/session/cache.go:victim", "the minimum is the same in any order"},
 	{"maporder", "internal/replication/txnstate/state.go:End", "takes only the minimum"},
 	{"maporder", "internal/storage/diskspace/forecast.go:add", "sums and deletes, which is the same in any order"},

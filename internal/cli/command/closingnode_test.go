@@ -38,6 +38,8 @@ var clientCommandLines = []string{
 	"group create w --share --topic keyed",
 	"group retry w --all",
 	"group skip w --all --yes",
+	"group pause w --wait",
+	"group resume w",
 	"group list",
 	"group describe g",
 	"group reset g --topic keyed --to beginning --execute",
