@@ -44,12 +44,15 @@ type Client struct {
 	Kafka    *kgo.Client
 	Admin    *kadm.Client
 	Timeouts Timeouts
+
+	// answering is the index of the node that has last answered an operation on held keys or dead letters.
+	answering *atomic.Int64
 }
 
 // New returns a Client that uses client, which the caller closes. Topic lookups may be as old as
 // the client's kgo.MetadataMinAge, which should be RetryInterval.
 func New(client *kgo.Client, t Timeouts) *Client {
-	return &Client{Kafka: client, Admin: kadm.NewClient(client), Timeouts: t}
+	return &Client{Kafka: client, Admin: kadm.NewClient(client), Timeouts: t, answering: new(atomic.Int64)}
 }
 
 func (c *Client) topicPages() Paging { return Paging{500, LongPageBytes, c.Timeouts.Request} }

@@ -33,7 +33,7 @@ type Resolved struct {
 	// Results are parallel to the heads.
 	Results []share.Resolved
 	// Repeated means that an attempt has failed without telling its outcome. share.NotHeld may then be
-	// the effect of that attempt.
+	// the effect of that attempt, or of another caller's.
 	Repeated bool
 }
 
@@ -49,16 +49,27 @@ func (c *Client) Resolve(ctx context.Context, a adminapi.ResolveArguments) (Reso
 	return Resolved{Results: results, Repeated: attempts > 1}, err
 }
 
-// callAboutHolds sends an operation to one node after another until it has a final result.
+// lacksOperation reports whether the error of Call means that the cluster does not have the operation.
+func lacksOperation(err error) bool {
+	rejected, _ := errors.AsType[RejectedError](err)
+	return errors.Is(err, ErrNotOnceMQ) || errors.Is(err, ErrOldRelease) || rejected.HasCode(kerr.UnsupportedVersion)
+}
+
+// callAboutHolds sends an operation to one node after another until it has a final result. It begins with
+// the node that has answered last, so that one that hangs delays only the first of many calls.
 func callAboutHolds[A, R any](ctx context.Context, c *Client, o adminapi.Operation[A, R], arguments A) (_ R, attempts int, _ error) {
 	var final error // for a code that Kafka counts as retriable
+	first := int(c.answering.Load())
 	result, err := Retry(ctx, holdsTimeout, func(ctx context.Context) (R, error) {
 		nodes := slices.Concat(c.Kafka.SeedBrokers(), c.Kafka.DiscoveredBrokers())
-		result, err := Call(ctx, nodes[attempts%len(nodes)], o, arguments, holdsCallTimeout)
+		index := (first + attempts) % len(nodes)
+		result, err := Call(ctx, nodes[index], o, arguments, holdsCallTimeout)
 		attempts++
 
 		switch rejected, isRejected := errors.AsType[RejectedError](err); {
-		case errors.Is(err, ErrNotOnceMQ), errors.Is(err, ErrOldRelease), rejected.HasCode(kerr.UnsupportedVersion):
+		case err == nil:
+			c.answering.Store(int64(index))
+		case lacksOperation(err):
 			return result, ErrNoOrderedQueues
 		case rejected.HasCode(kerr.UnknownTopicOrPartition):
 			final = CodedError{err.Error(), kerr.UnknownTopicOrPartition}

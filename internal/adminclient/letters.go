@@ -19,18 +19,26 @@ type OpenLetters struct {
 	OpenUnknown bool `json:"open_dead_letters_unknown,omitempty"`
 }
 
-// CountLetters returns the open dead letters of share groups. It leaves out the groups for which no node
-// has responded, because a cluster may lack the operation.
+// CountLetters returns the open dead letters of share groups. It is empty if the cluster lacks the
+// operation.
 func (c *Client) CountLetters(ctx context.Context, groups []string) map[string]OpenLetters {
 	counted := make(map[string]OpenLetters)
 
 	// Only such a name can be part of a retry topic's, and a page of them fits a request.
 	groups = slices.DeleteFunc(slices.Clone(groups), func(name string) bool { return len(name) > countedNameMax })
+	var err error
 	for page := range slices.Chunk(groups, adminapi.CountedGroupsMax) {
-		counts, err := ReadAnyNode(ctx, c, adminapi.CountLetters, adminapi.CountLettersArguments{Groups: page})
-		if err != nil {
-			break
+		// After an error no further page is requested, so that the caller waits only once.
+		var counts map[string]*int64
+		if err == nil {
+			counts, err = ReadAnyNode(ctx, c, adminapi.CountLetters, adminapi.CountLettersArguments{Groups: page})
 		}
+		if err != nil && !lacksOperation(err) {
+			for _, group := range page {
+				counted[group] = OpenLetters{OpenUnknown: true}
+			}
+		}
+
 		for group, open := range counts {
 			counted[group] = OpenLetters{Open: open, OpenUnknown: open == nil}
 		}

@@ -55,6 +55,10 @@ func (c *Client) SetPaused(ctx context.Context, group string, paused bool) (Paus
 
 	set, reset := map[string]string{settings.SharePausedSetting: "true"}, []string(nil)
 	if !paused {
+		// An older cluster accepts the removal of a setting that it does not know.
+		if earlier, _ := c.HasEarlierDefaults(ctx); earlier {
+			return Pause{}, errNoPauses
+		}
 		set, reset = nil, []string{settings.SharePausedSetting}
 	}
 	_, err := Retry(ctx, pauseTimeout, func(ctx context.Context) (struct{}, error) {
@@ -74,16 +78,19 @@ func (c *Client) SetPaused(ctx context.Context, group string, paused bool) (Paus
 	return result, nil
 }
 
-// LockedRecords returns how many records are locked to the members of a share group, in the topics that
-// the caller may describe.
+// LockedRecords returns how many records are locked to the members of a share group. It fails unless the
+// caller may describe all of the group's topics.
 func (c *Client) LockedRecords(ctx context.Context, group string) (*int64, error) {
-	described := c.SharePartitions(ctx, OneGroup(group))[group]
-	if described.Err != nil {
+	described := c.describeShareOffsets(ctx, OneGroup(group), shareOffsetsQuery{})[group]
+	switch {
+	case described.Err != nil:
 		return nil, Simplify(described.Err)
+	case described.Value.hiddenTopics:
+		return nil, CodedError{"not authorized: counting them needs DESCRIBE on all topics of the group", kerr.TopicAuthorizationFailed}
 	}
 
 	var locked int64
-	for _, p := range described.Value {
+	for _, p := range described.Value.part {
 		if p.Err != nil {
 			return nil, fmt.Errorf("%s/%d: %w", p.Topic, p.Partition, Simplify(p.Err))
 		}

@@ -123,7 +123,7 @@ func TestSkipDismissesADeadLetter(t *testing.T) {
 		q.want("group skip w 0:1", 0, "0:1 .* skipped earlier\n")
 		q.wantOpen(1)
 
-		q.want("group retry w 0:1", 0, "retried 0 dead letters; 0 retried earlier, 1 skipped earlier")
+		q.want("group retry w 0:1", exitFailure, "cannot retry 0:1: it has been skipped", "retried 0 dead letters; 0 retried earlier, 1 skipped earlier")
 		q.want("group retry w --all --force", 0, "retried 1 dead letter;", "!left out")
 		q.work("w", "retry.w", 2, kgo.AckAccept)
 		q.want("group describe w", 0, "!open dead letter")
@@ -192,8 +192,8 @@ func TestRetryOfAllTakesTheTopicsOfGroupCreate(t *testing.T) {
 		q.pause(time.Second)
 		q.want("group retry w --all", exitFailure, "own/0 .* other_topic\n")
 
-		q.want("group alter w --delete-config share.retry.topics", 0)
-		q.want(createQueue+" --topic u", 0, "set share.retry.topics=t,u\n", "the group has also read own")
+		q.want("topic create v", 0)
+		q.want("group create w --share --topic v", 0, "set share.retry.topics=t,u,v\n", "the group has also read own")
 	})
 }
 
@@ -245,7 +245,7 @@ func TestRetryReopensAHeldKeyOncePerDeadLetter(t *testing.T) {
 		q.wantWork(kgo.AckReject, "1")
 
 		q.want("group skip w 0:4", 0, "skipped 1 dead letter;")
-		q.want("group retry w 0:4 --force", 0, "skipped earlier\n")
+		q.want("group retry w 0:4 --force", exitFailure, "skipped earlier\n")
 		q.wantWork(kgo.AckAccept, "2", "3")
 		q.want("group retry w --all --dry-run", 0, "0:0 .* retried\n0:2 .* retried\n0:4 .* skipped\n")
 		q.work("w", "retry.w", 0, kgo.AckAccept)
@@ -255,13 +255,13 @@ func TestRetryReopensAHeldKeyOncePerDeadLetter(t *testing.T) {
 func TestOrderedQueueRetriesARecordWithoutAKeyAsACopy(t *testing.T) {
 	inQueueTest(t, 1, func(q queueTest) {
 		q.want(createOrdered, 0)
-		forged := []kgo.RecordHeader{{Key: "oncemq.hold", Value: []byte("0")}}
+		forged := []kgo.RecordHeader{{Key: "__dlq.errors.oncemq.hold", Value: []byte("0")}}
 		q.store(keyed("ann", "1"), &kgo.Record{Value: []byte("loose"), Headers: forged})
 		q.wantWork(kgo.AckReject, "1", "loose")
 
 		q.want("group retry w --all", 0, "retried 2 dead letters;")
 		q.wantWork(kgo.AckAccept, "1")
-		if got := describeRecord(q.work("w", "retry.w", 1, kgo.AckAccept)[0]); !strings.HasPrefix(got, `null "loose" oncemq.hold="0" oncemq.retry.`) {
+		if got := describeRecord(q.work("w", "retry.w", 1, kgo.AckAccept)[0]); !strings.HasPrefix(got, `null "loose" __dlq.errors.oncemq.hold="0" oncemq.retry.`) {
 			q.Errorf("the retry is %s, want the record without a key, with its own header", got)
 		}
 	})
@@ -269,8 +269,9 @@ func TestOrderedQueueRetriesARecordWithoutAKeyAsACopy(t *testing.T) {
 
 func TestHeldKeysNeedNoDeadLetter(t *testing.T) {
 	for name, c := range map[string]struct{ create, afterFailure string }{
-		"no topic": {"group alter w --config share.order=key", "group describe w"},
-		"deleted":  {createOrdered, "topic trim dlq.w --before end --yes"},
+		"no topic":      {"group alter w --config share.order=key", "group describe w"},
+		"deleted":       {createOrdered, "topic trim dlq.w --before end --yes"},
+		"deleted topic": {createOrdered, "topic delete dlq.w --yes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inQueueTest(t, 1, func(q queueTest) {
@@ -324,6 +325,7 @@ func TestHeldRecordThatIsDeletedCanOnlyBeSkipped(t *testing.T) {
 		q.want("topic trim t --before 1 --yes", 0)
 
 		q.want("group retry w 0:0", exitFailure, "the record is deleted from t")
+		q.want("group retry w --all", exitFailure, "its key stays held; process it from the copy", "!without a copy")
 		q.want("group skip w 0:0", 0)
 		q.wantWork(kgo.AckAccept, "2")
 	})
@@ -338,7 +340,7 @@ func TestRetryWaitsForTheHoldOfACommittedDeadLetter(t *testing.T) {
 		q.wantWork(kgo.AckReject, "1")
 
 		letter := &kgo.Record{Topic: "dlq.w"}
-		for pair := range strings.FieldsSeq("__dlq.errors.topic=t __dlq.errors.partition=0 __dlq.errors.offset=0 __dlq.errors.group=w oncemq.hold=0 dead-letter-id=1") {
+		for pair := range strings.FieldsSeq("__dlq.errors.topic=t __dlq.errors.partition=0 __dlq.errors.offset=0 __dlq.errors.group=w dead-letter-id=1 __dlq.errors.oncemq.hold=0") {
 			name, value, _ := strings.Cut(pair, "=")
 			letter.Headers = append(letter.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
 		}

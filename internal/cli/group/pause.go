@@ -37,7 +37,8 @@ no partition locks a further record to a member, so the waiting records use up n
 and other groups continue. The pause is the setting share.paused, and lasts until "oncemq group resume".
 
 The workers stay connected, and can acknowledge the records that were locked to them before. A client
-may have fetched those ahead, and not started on them yet. --wait returns once no record is locked.
+may have fetched those ahead, and not started on them yet. --wait returns once no record is locked,
+and needs DESCRIBE on all topics of the group.
 
 Retention does not wait for a paused group. The command needs cluster version 6.
 

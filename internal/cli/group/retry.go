@@ -55,12 +55,15 @@ letter stays, and retry.GROUP shows that it was retried. So do not delete or tri
            too_large     The record exceeds the max.message.bytes of retry.GROUP.
            not_found     The position has no dead letter of this group.
            other_topic   The record is from another topic. --topic or its position retries it.
+                         Or it holds its key in a topic that you may not read.
            uncertain     retry.GROUP was trimmed, and may have had it; --force retries it. Or the
-                         partition does not know yet whether it holds the key; try again.
+                         partition does not know yet whether it holds the key; try again. Or it is
+                         unknown what has become of a held record, and the message says why.
 
 The exit code is 1 if a selected dead letter cannot be retried. The others are still retried. With
---all, no_record and not_held cause only a warning, because they never change. "oncemq group skip"
-closes those.
+--all, no_record and not_held cause only a warning, because they never change, unless a key stays
+held. Process such a record from its dead letter if it still needs that, and then close the dead letter
+with "oncemq group skip".
 
 ` + cmdutil.ClientHelp
 

@@ -37,7 +37,7 @@ func skipCommand() *cobra.Command {
   oncemq group skip chargers charges:4:17`,
 	})
 
-	cmd.Flags().BoolVar(&o.selected.Force, "force", false, "also close dead letters whose partition does not know its held keys yet; those stay held")
+	cmd.Flags().BoolVar(&o.selected.Force, "force", false, "also close dead letters whose partition does not know its held keys yet, or may not be read; those stay held")
 	cmdutil.YesFlag(cmd, &o.yes)
 	return cmd
 }

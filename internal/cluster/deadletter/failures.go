@@ -324,8 +324,8 @@ func (b *failureBatch) headers(r *record.Record, reason Omission) iter.Seq2[[]by
 		{letterlog.KafkaPrefix + "delivery.count", strconv.Itoa(int(f.count))},
 		{letterlog.KafkaPrefix + "message", causeMessages[f.cause]},
 		{letterlog.HeaderOmitted, string(reason)},
-		{letterlog.HeaderHold, f.hold()},
 		{b.idHeader, f.key(b.failures.ID, b.origin)},
+		{letterlog.HeaderHold, f.hold()},
 	}
 
 	return func(yield func(name, value []byte) bool) {

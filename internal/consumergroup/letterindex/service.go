@@ -90,7 +90,9 @@ func (s *Service) Start(parts Parts) {
 
 	running := s.calls.Running()
 	s.calls.Go(func() {
-		workqueue.Repeat(running, updateInterval, nil, func() { s.updateAll(running, s.ledIndexes(), updateInterval) })
+		workqueue.Repeat(running, updateInterval, nil, func() {
+			s.updateAll(running, s.ledIndexes(), updateInterval, func(failed *index) { failed.open.Store(-1) })
+		})
 	})
 }
 
@@ -154,7 +156,7 @@ type Stat struct {
 }
 
 // Stats lists up to limit of the partitions that the node leads. It takes about half a second at most. A
-// ledger that cannot be updated in that time gives its last number, if it has had one.
+// ledger that cannot be updated in that time gives its last number, unless a periodic update has failed since.
 func (s *Service) Stats(ctx context.Context, limit int) (stats []Stat) {
 	led := s.ledIndexes()
 	led = led[:min(len(led), limit)]
@@ -164,7 +166,7 @@ func (s *Service) Stats(ctx context.Context, limit int) (stats []Stat) {
 	defer cancel()
 	s.calls.Go(func() {
 		defer cancel()
-		s.updateAll(ctx, led, scrapeWait)
+		s.updateAll(ctx, led, scrapeWait, func(*index) {})
 	})
 	<-ctx.Done()
 
@@ -176,12 +178,15 @@ func (s *Service) Stats(ctx context.Context, limit int) (stats []Stat) {
 	return stats
 }
 
-// updateAll updates indexes without confirming their leaders, each for at most timeout.
-func (s *Service) updateAll(ctx context.Context, all []*index, timeout time.Duration) {
+// updateAll updates indexes without confirming their leaders, each for at most timeout. It calls onFailure
+// with those whose logs it could not read.
+func (s *Service) updateAll(ctx context.Context, all []*index, timeout time.Duration, onFailure func(*index)) {
 	inParallel(ctx, len(all), func(i int) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		_, _ = s.update(ctx, all[i], false, func(*letterlog.Ledger) {}) // the next update goes on
+		if _, err := s.update(ctx, all[i], false, func(*letterlog.Ledger) {}); err != nil {
+			onFailure(all[i])
+		}
 	})
 }
 

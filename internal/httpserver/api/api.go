@@ -98,7 +98,7 @@ type API struct {
 	writer    *produce.Writer
 	produce   *producePools
 	downloads *turns.Queue[Owner]
-	// retries admits one retry of dead letters at a time.
+	// retries admits one retry or skip of dead letters at a time.
 	retries *turns.Queue[Owner]
 	// checks admits one check of the cluster at a time.
 	checks *turns.Queue[Owner]

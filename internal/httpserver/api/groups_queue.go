@@ -132,18 +132,16 @@ func (c *call) settleLetters(skip bool) (tally queue.Tally, _ []string, _ error)
 		return tally, nil, err
 	}
 
-	// The retry of a dead letter holds copies of its record, which can exceed every budget. Only a caller
-	// that may retry can keep the others waiting for that.
+	// A run holds copies of records, and without an index a ledger, which can exceed every budget. Only a
+	// caller that may write can keep the others waiting for that. The queue checks the right to write marks.
 	if !skip && (selected.All() || len(selected.Positions) > 0) {
 		if err := c.authorize(kmsg.Produce, acl.Write, acl.Topic(queue.RetryTopic(group))); err != nil {
 			return tally, nil, err
 		}
-		if err := c.await(c.api.retries, 1); err != nil {
-			return tally, nil, err
-		}
 	}
-
 	q := c.queue(group)
+	q.AwaitTurn = func() error { return c.await(c.api.retries, 1) }
+
 	settle, verb, code := q.Retry, "retry", "NOT_RETRIED"
 	if skip {
 		settle, verb, code = q.Skip, "skip", "NOT_SKIPPED"

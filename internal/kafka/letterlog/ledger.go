@@ -51,13 +51,16 @@ type ScanFunc func(ctx context.Context, log Log, from batch.Offset) (Page, error
 // Ledger has the state of a group's dead letters in one partition of the dead-letter topic. The zero value
 // has read nothing. It is not safe for concurrent use.
 type Ledger struct {
-	// Only, unless nil, has the dead letters to keep. The others are Unknown.
+	// Only, unless nil, has the dead letters to keep, by their own ID or that of their hold. The others are
+	// Unknown.
 	Only map[ID]bool
 
 	letters map[ID]entry
 	// holds has the newest dead letter of each hold.
 	holds map[ID]ID
 	open  int64
+	// repeatedBelow is 1 more than the lowest offset of a dead letter that has a later copy, or 0.
+	repeatedBelow batch.Offset
 	// read has the last page of each Log, without its events.
 	read [2]Page
 }
@@ -79,13 +82,8 @@ func (e entry) current() State {
 // State returns the state of a dead letter.
 func (l *Ledger) State(id ID) State { return l.letters[id].current() }
 
-// LetterOf returns the open dead letter that stands for a hold, or zero.
-func (l *Ledger) LetterOf(hold ID) ID {
-	if id := l.holds[hold]; l.State(id) == Open {
-		return id
-	}
-	return ID{}
-}
+// LetterOf returns the newest dead letter of a hold, or zero.
+func (l *Ledger) LetterOf(hold ID) ID { return l.holds[hold] }
 
 // Open returns the number of open dead letters.
 func (l *Ledger) Open() int64 { return l.open }
@@ -140,7 +138,10 @@ func (l *Ledger) updateLetters(ctx context.Context, scan ScanFunc) error {
 		if err != nil {
 			return err
 		}
-		if last.Next > 0 && page.History != last.History {
+
+		// A later copy has inherited the state of a deleted one, which a new ledger would not see.
+		inherited := l.repeatedBelow > 0 && page.Start >= l.repeatedBelow
+		if last.Next > 0 && page.History != last.History || inherited {
 			*l = Ledger{Only: l.Only}
 			continue
 		}
@@ -175,7 +176,7 @@ func (l *Ledger) apply(log Log, page Page) {
 }
 
 func (l *Ledger) addLetter(event Event) {
-	if l.Only != nil && !l.Only[event.ID] {
+	if l.Only != nil && !l.Only[event.ID] && !l.Only[event.Hold] {
 		return
 	}
 	if l.letters == nil {
@@ -185,6 +186,9 @@ func (l *Ledger) addLetter(event Event) {
 
 	// A second copy keeps the state of the first.
 	e, copied := l.letters[event.ID]
+	if copied && (l.repeatedBelow == 0 || e.offset < l.repeatedBelow) {
+		l.repeatedBelow = e.offset + 1
+	}
 	e.offset = event.Offset
 	e.state = max(e.state, Open)
 	l.put(event.ID, e)

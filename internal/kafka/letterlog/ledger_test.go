@@ -137,7 +137,7 @@ func TestNewestDeadLetterStandsForAHold(t *testing.T) {
 		{Event{State: Open, ID: old, Hold: hold}, old, Open, Unknown},
 		{Event{State: Open, ID: old, Hold: hold}, old, Open, Unknown}, // a failover has repeated the write
 		{Event{State: Open, ID: newer, Hold: hold}, newer, Superseded, Open},
-		{Event{State: Retried, ID: newer}, ID{}, Superseded, Retried},
+		{Event{State: Retried, ID: newer}, newer, Superseded, Retried},
 	} {
 		w.add(Letters, step.event)
 		if err := l.Update(t.Context(), w.scan); err != nil {
@@ -146,6 +146,25 @@ func TestNewestDeadLetterStandsForAHold(t *testing.T) {
 		if l.LetterOf(hold) != step.letter || l.State(old) != step.old || l.State(newer) != step.newer {
 			t.Errorf("after %+v: letter %x with states %d and %d, want %x with %d and %d",
 				step.event, l.LetterOf(hold), l.State(old), l.State(newer), step.letter, step.old, step.newer)
+		}
+	}
+}
+
+func TestSecondCopyOutlastsTheFirstAsInANewLedger(t *testing.T) {
+	id := ID{1}
+	var w logs
+	for _, state := range []State{Open, Skipped, Open} {
+		w.add(Letters, Event{State: state, ID: id})
+	}
+
+	var l Ledger
+	for start := range batch.Offset(4) {
+		w.start[Letters] = start
+		if err := l.Update(t.Context(), w.scan); err != nil {
+			t.Fatal(err)
+		}
+		if want, open := w.states(); l.State(id) != want[id] || l.Open() != open {
+			t.Errorf("from offset %d: state %d with %d open, want %d with %d", start, l.State(id), l.Open(), want[id], open)
 		}
 	}
 }

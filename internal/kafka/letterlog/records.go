@@ -8,8 +8,8 @@
 // Invariants:
 //
 //  1. After an update of logs that do not change, a Ledger has the states that a new one would get.
-//  2. An update reads only the records that no earlier one has applied, unless a log has a new History or
-//     the retry topic is trimmed.
+//  2. An update reads only the records that no earlier one has applied, unless a log has a new History, the
+//     retry topic is trimmed, or the first of two copies of a dead letter is deleted.
 //  3. A dead letter never counts as a mark, whatever headers its record has.
 package letterlog
 
@@ -33,8 +33,9 @@ const (
 	KafkaPrefix = "__dlq.errors."
 	// HeaderOmitted says why the record was not copied.
 	HeaderOmitted = "oncemq.omitted"
-	// HeaderHold means that the record holds its key. The value is share.Head.Retries.
-	HeaderHold = "oncemq.hold"
+	// HeaderHold means that the record holds its key. The value is share.Head.Retries. It comes last and has
+	// Kafka's prefix, so that the commands of 0.5.0 take the record for no dead letter, and never retry it.
+	HeaderHold = KafkaPrefix + "oncemq.hold"
 	// OriginalPrefix precedes the name of a record's own header that an added one would hide.
 	OriginalPrefix = "oncemq.original."
 	// AddedMax is more than the broker adds.
@@ -138,15 +139,24 @@ func ParseLetter(r *record.Record) (l Letter, ok bool) {
 		return Letter{}, false
 	}
 
-	key := l.Added[len(l.Added)-1]
+	key := l.keyHeader()
 	return l, len(key.Value) > 0 && !bytes.HasPrefix(key.Name, []byte(KafkaPrefix)) && string(key.Name) != HeaderOmitted
+}
+
+// keyHeader returns the last header, or the one before a final HeaderHold.
+func (l Letter) keyHeader() Header {
+	last := len(l.Added) - 1
+	if string(l.Added[last].Name) == HeaderHold {
+		last--
+	}
+	return l.Added[last]
 }
 
 // Group returns the share group in which the record has failed.
 func (l Letter) Group() string { return l.Added.Value(KafkaPrefix + "group") }
 
 // Key returns the dead letter's idempotency key.
-func (l Letter) Key() []byte { return l.Added[len(l.Added)-1].Value }
+func (l Letter) Key() []byte { return l.keyHeader().Value }
 
 // ID returns the hash of Key.
 func (l Letter) ID() ID { return hash(l.Key()) }

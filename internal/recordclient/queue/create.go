@@ -80,6 +80,8 @@ type plan struct {
 	// positions has the partitions in which the group has a start offset.
 	positions map[adminclient.TopicPartition]bool
 	sources   []kadm.TopicDetail
+	// compacted has the names of the sources with compaction.
+	compacted []string
 	// The queue's topics get the highest replication factor and min.insync.replicas of the sources.
 	// replicas is -1, the brokers' default, if one of those grows with its small cluster.
 	replicas  int
@@ -244,6 +246,9 @@ func (q *Queue) planSources(ctx context.Context, p *plan, topics []string) error
 		own := configs[topic.Topic]
 		if own.Err != nil {
 			return topicError(own.Err, kmsg.ACLOperationDescribeConfigs, topic.Topic, "read the settings of")
+		}
+		if defaults := settings.Defaults(); defaults.ForTopic(own.Value).CleanupPolicy.Contains(settings.PolicyCompact) {
+			p.compacted = append(p.compacted, topic.Topic)
 		}
 		n, _ := strconv.Atoi(own.Value[minInSyncSetting]) // 0 for the default
 		minInSync = max(minInSync, n)

@@ -1,6 +1,8 @@
 package queue
 
 import (
+	"strings"
+
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
@@ -37,6 +39,10 @@ func (q *Queue) checkOrder(p *plan, spec Spec) error {
 
 	if p.set[setting] == settings.OrderByKey && len(topicsOf(p.positions)) > 0 {
 		q.warnf("the group has read records without an order; a partition delivers no new ones until those are finished")
+	}
+	if p.ordered() && len(p.compacted) > 0 {
+		q.warnf("compaction in %s deletes a failed or waiting record once its key has a later one, and the queue cannot deliver it then; "+
+			"an ordered queue needs cleanup.policy=delete to get every record", strings.Join(p.compacted, ", "))
 	}
 	return nil
 }

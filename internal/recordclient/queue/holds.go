@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/letterlog"
+	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/recordclient"
 )
@@ -28,11 +29,17 @@ const (
 	// holdWait is how long a run waits for the hold of a record whose dead letter is committed. After a
 	// failover, the new leader first repeats the write of that letter.
 	holdWait = 10 * time.Second
+	// headGapMax is how many offsets apart two heads may be, and still share a read.
+	headGapMax = 100
 )
 
 const (
 	problemNotHeld = "the record no longer holds its key for this failure: another command has retried or skipped it, " +
-		"or the group was reset or restored"
+		"or the group was reset or restored; if no worker has processed it, do that from its dead letter before you skip it"
+	problemDeleted = "the record is deleted from %s, and its key stays held; process it from the copy in its dead letter, " +
+		"if it has one, and then skip it"
+	problemLost = "the hold has ended, but a response was lost, so another command may have ended it; " +
+		"the audit log shows whether the record was retried or skipped"
 	problemNotStarted = "the partition knows its held keys only after a worker has fetched from it; start one, and try again"
 )
 
@@ -41,6 +48,8 @@ type hold struct {
 	at   adminclient.TopicPartition
 	head share.Head
 }
+
+func (h hold) id() letterlog.ID { return letterlog.HoldID(h.at.Topic, h.at.Partition, h.head) }
 
 // states returns the group's state in its partitions, as far as the coordinator has the same state ID.
 func (r *run) states(ctx context.Context) (map[adminclient.TopicPartition]adminclient.GroupPartition, error) {
@@ -75,33 +84,66 @@ func (r *run) listHolds(ctx context.Context, at adminclient.TopicPartition, from
 	return page, nil
 }
 
-// letterPartition returns the partition of the dead-letter topic to which the broker writes for a partition.
-func (r *run) letterPartition(at adminclient.TopicPartition) int32 {
-	if r.letters == nil {
-		return 0
+// headAt returns the held head at an offset, if there is one.
+func (r *run) headAt(ctx context.Context, at adminclient.TopicPartition, offset batch.Offset) (_ share.Head, held bool, _ error) {
+	page, err := r.listHolds(ctx, at, int64(offset), 1)
+	if len(page.Holds) == 0 || page.Holds[0].Offset != int64(offset) {
+		return share.Head{}, false, err
 	}
-	return at.Partition % r.letters.partitions()
+	return share.Head{Offset: offset, Retries: page.Holds[0].Retries}, true, err
 }
 
-// describeHolds returns a Letter for each hold, with the ID of its open dead letter if it has one.
+// stands reports whether a hold has yet to end.
+func (r *run) stands(ctx context.Context, h hold) (bool, error) {
+	head, held, err := r.headAt(ctx, h.at, h.head.Offset)
+	return held && head == h.head, err
+}
+
+// describeHolds returns a Letter for each hold, with the ID of its dead letter if that is open.
 func (r *run) describeHolds(ctx context.Context, at adminclient.TopicPartition, holds []adminapi.Hold) ([]*outgoing, error) {
 	all := make([]*outgoing, len(holds))
-	ids := make([]letterlog.ID, len(holds))
 	for i, h := range holds {
 		head := share.Head{Offset: batch.Offset(h.Offset), Retries: h.Retries}
 		all[i] = &outgoing{Letter: heldLetter(at, head)}
 		all[i].Attempts = h.Attempts
-		ids[i] = letterlog.HoldID(at.Topic, at.Partition, head)
 	}
-	if r.ledger == nil || len(holds) == 0 {
+	if r.ledger == nil {
 		return all, nil
 	}
 
-	found, err := r.ledger.lookUp(ctx, r.letterPartition(at), nil, ids)
-	for i, id := range found.Letters {
-		all[i].id = id
+	// The broker writes to the first of these partitions, but may have written when there were fewer.
+	missing := slices.Clone(all)
+	for i, n := int32(0), r.letters.partitions(); i < n && len(missing) > 0; i++ {
+		if err := r.findLetters(ctx, (at.Partition%n+i)%n, missing); err != nil {
+			return nil, err
+		}
+		missing = slices.DeleteFunc(missing, func(o *outgoing) bool { return o.recorded != letterlog.Unknown })
 	}
-	return all, err
+	return all, nil
+}
+
+// findLetters looks for the dead letters of held keys in a partition of the dead-letter topic.
+func (r *run) findLetters(ctx context.Context, partition int32, all []*outgoing) error {
+	holds := make([]letterlog.ID, len(all))
+	for i, o := range all {
+		holds[i] = o.hold.id()
+	}
+	newest, err := r.ledger.lookUp(ctx, partition, nil, holds)
+	if err != nil {
+		return err
+	}
+	found, err := r.ledger.lookUp(ctx, partition, newest.Letters, nil)
+	if err != nil {
+		return err
+	}
+
+	for i, o := range all {
+		if o.recorded = found.States[i]; o.recorded == letterlog.Open {
+			o.id = newest.Letters[i]
+			o.letterPartition = partition
+		}
+	}
+	return nil
 }
 
 func heldLetter(at adminclient.TopicPartition, head share.Head) Letter {
@@ -140,7 +182,7 @@ func (r *run) settleKey(ctx context.Context, key adminclient.RecordPosition) err
 	if err != nil {
 		return err
 	}
-	return r.settleHolds(ctx, at, all)
+	return r.settleHolds(ctx, all[0].letterPartition, all)
 }
 
 // settleBareKeys retries or skips the held keys of a partition that have no open dead letter.
@@ -155,16 +197,48 @@ func (r *run) settleBareKeys(ctx context.Context, at adminclient.TopicPartition)
 			return err
 		}
 
-		bare := slices.DeleteFunc(all, func(o *outgoing) bool { return o.id != letterlog.ID{} })
-		if err := r.settleHolds(ctx, at, bare); err != nil || !page.More || len(page.Holds) == 0 {
+		bare, err := r.bareKeys(ctx, all)
+		if err != nil {
+			return err
+		}
+		if err := r.settleHolds(ctx, 0, bare); err != nil || !page.More || len(page.Holds) == 0 { // no mark needs a partition
 			return err
 		}
 		from = page.Holds[len(page.Holds)-1].Offset + 1
 	}
 }
 
-func (r *run) settleHolds(ctx context.Context, at adminclient.TopicPartition, all []*outgoing) error {
-	return r.inSteps(ctx, all, func(step []*outgoing) error { return r.resolve(ctx, r.letterPartition(at), lettersOf(step)) })
+// bareKeys returns the held keys without an open dead letter. Those whose dead letter is closed are not due,
+// because the record may have been processed or given up in another way.
+func (r *run) bareKeys(ctx context.Context, all []*outgoing) (bare []*outgoing, _ error) {
+	for _, o := range all {
+		closed := Retried
+		switch {
+		case o.recorded == letterlog.Open:
+			continue
+		case o.recorded == letterlog.Skipped && r.goal == Retried:
+			closed = Skipped
+		case o.recorded != letterlog.Retried:
+			bare = append(bare, o)
+			continue
+		}
+
+		// Usually another command has just ended the hold, and marked its dead letter.
+		switch stands, err := r.stands(ctx, o.hold); {
+		case err != nil:
+			return nil, err
+		case stands:
+			o.due = false
+			o.setStatus(Uncertain, "the key is still held, although its dead letter is %s; name this position to retry or skip the record", closed)
+			bare = append(bare, o)
+		}
+	}
+	return bare, nil
+}
+
+// settleHolds retries or skips the due held keys, whose open dead letters are in a partition.
+func (r *run) settleHolds(ctx context.Context, partition int32, all []*outgoing) error {
+	return r.inSteps(ctx, all, func(step []*outgoing) error { return r.settle(ctx, partition, step) })
 }
 
 // resolve ends the holds of some dead letters of a partition, and updates their status.
@@ -189,6 +263,10 @@ func (r *run) resolve(ctx context.Context, partition int32, letters []*Letter) e
 
 	for _, at := range slices.SortedFunc(maps.Keys(bySource), adminclient.TopicPartition.Compare) {
 		err := r.resolveIn(ctx, at, states[at], bySource[at])
+		if errors.Is(err, kerr.TopicAuthorizationFailed) {
+			r.leaveDenied(bySource[at], err)
+			err = nil
+		}
 
 		// The hold ends first, so that no mark claims what has not happened. An interruption should not
 		// separate the two.
@@ -196,7 +274,27 @@ func (r *run) resolve(ctx context.Context, partition int32, letters []*Letter) e
 			return err
 		}
 	}
-	return nil
+
+	// Another command may have recorded what this one could not find out.
+	unsure := slices.DeleteFunc(slices.Clone(letters), func(l *Letter) bool { return l.Status != Uncertain || l.id == letterlog.ID{} })
+	if len(unsure) == 0 {
+		return nil
+	}
+	return r.ledger.judge(ctx, partition, unsure)
+}
+
+// leaveDenied passes over the holds in a topic on which the caller lacks a right. Any member can cause such a
+// hold in a topic of its own, which must not stop the run.
+func (r *run) leaveDenied(letters []*Letter, denial error) {
+	status := OtherTopic
+	if r.goal == Skipped && r.Force {
+		status = NotHeld
+	}
+	for _, l := range letters {
+		if !l.Sent {
+			l.setStatus(status, "%v", denial)
+		}
+	}
 }
 
 // ended returns the dead letters that are to be marked after resolveIn. A skip also dismisses those whose
@@ -251,25 +349,69 @@ func (r *run) resolveIn(ctx context.Context, at adminclient.TopicPartition, stat
 	return nil
 }
 
-// withoutDeleted leaves out the heads that retention has deleted. A retry would finish them undelivered.
+// withoutDeleted leaves out the heads that retention or compaction has deleted, which no retry can deliver.
+// The letters are sorted by offset.
 func (r *run) withoutDeleted(ctx context.Context, at adminclient.TopicPartition, letters []*Letter) (kept []*Letter, _ error) {
-	topic, _, err := r.findTopic(ctx, at.Topic)
-	if err != nil {
-		return nil, err
-	}
-	span, err := r.open(topic).span(ctx, at.Partition)
+	stored, err := r.storedHeads(ctx, at, letters)
 	if err != nil {
 		return nil, err
 	}
 
 	for _, l := range letters {
-		if int64(l.hold.head.Offset) < span.Next {
-			l.setStatus(NoRecord, "the record is deleted from %s, so it can only be skipped", at.Topic)
-		} else {
+		if stored[l.hold.head.Offset] {
 			kept = append(kept, l)
+			continue
+		}
+
+		switch stands, err := r.stands(ctx, l.hold); {
+		case err != nil:
+			return nil, err
+		case stands:
+			l.setStatus(NoRecord, problemDeleted, at.Topic)
+		default:
+			l.setStatus(NotHeld, problemNotHeld)
 		}
 	}
 	return kept, nil
+}
+
+// storedHeads reads the offsets of some sorted heads, and tells which of them have a record.
+func (r *run) storedHeads(ctx context.Context, at adminclient.TopicPartition, letters []*Letter) (map[batch.Offset]bool, error) {
+	topic, _, err := r.findTopic(ctx, at.Topic)
+	if err != nil {
+		return nil, err
+	}
+	log := r.open(topic)
+	all, err := log.span(ctx, at.Partition)
+	if err != nil {
+		return nil, err
+	}
+
+	var spans []recordclient.Span
+	stored := make(map[batch.Offset]bool, len(letters))
+	for _, l := range letters {
+		stored[l.hold.head.Offset] = false
+		switch offset := int64(l.hold.head.Offset); {
+		case offset < all.Next || offset >= all.Until:
+		case len(spans) > 0 && offset-spans[len(spans)-1].Until < headGapMax:
+			spans[len(spans)-1].Until = offset + 1
+		default:
+			spans = append(spans, recordclient.Span{Partition: at.Partition, Next: offset, Until: offset + 1})
+		}
+	}
+
+	for _, span := range spans {
+		err := log.read(ctx, &span, func(found *record.Record) bool {
+			if _, isHead := stored[found.Offset]; isHead {
+				stored[found.Offset] = true
+			}
+			return true
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return stored, nil
 }
 
 // applyResolution sends one resolution under the state ID of a page. It returns the dead letters whose
@@ -284,18 +426,41 @@ func (r *run) applyResolution(ctx context.Context, at adminclient.TopicPartition
 		return nil, fmt.Errorf("end the holds in %v: %w", at, err)
 	}
 
+	var lost []*Letter
 	for i, l := range letters {
 		wasHeld := func(h adminapi.Hold) bool { return h.Head == a.Heads[i] }
 		switch result := resolved.Results[i]; {
 		case result == share.AwaitsDeadLetter:
 			early = append(early, l)
-		case result == share.Applied, resolved.Repeated && slices.ContainsFunc(page.Holds, wasHeld):
-			// The hold that a repeated request misses was ended by the attempt whose response was lost.
+		case result == share.Applied:
 			l.Sent = true
 			l.close(r.goal)
+		case resolved.Repeated && (page.More || slices.ContainsFunc(page.Holds, wasHeld)):
+			// The attempt without a response may have ended the hold, but so may another operator.
+			l.setStatus(Uncertain, problemLost)
+			lost = append(lost, l)
 		default:
 			l.setStatus(NotHeld, problemNotHeld)
 		}
 	}
-	return early, nil
+	return early, r.confirmRetries(ctx, lost)
+}
+
+// confirmRetries closes the dead letters whose records have failed again, which proves their retry.
+func (r *run) confirmRetries(ctx context.Context, lost []*Letter) error {
+	if r.goal != Retried {
+		return nil
+	}
+
+	for _, l := range lost {
+		head, held, err := r.headAt(ctx, l.hold.at, l.hold.head.Offset)
+		if err != nil {
+			return err
+		}
+		if held && head.Retries > l.hold.head.Retries {
+			l.Sent = true
+			l.close(Retried)
+		}
+	}
+	return nil
 }

@@ -24,9 +24,11 @@ type ledger struct {
 	retries  *topicLog
 	lookedUp bool
 
-	// own has what the caller has read itself, by partition. only is letterlog.Ledger.Only.
-	own  map[int32]*letterlog.Ledger
-	only map[letterlog.ID]bool
+	// own has what the caller has read itself, by partition.
+	own map[int32]*letterlog.Ledger
+	// only is their letterlog.Ledger.Only. findOnly, unless nil, supplies it once there is need.
+	only     map[letterlog.ID]bool
+	findOnly func(context.Context) (map[letterlog.ID]bool, error)
 
 	// An operator can trim the retry topic up to start. A dead letter from before certainFrom, in Unix
 	// milliseconds, may then have been retried by a deleted record.
@@ -61,6 +63,12 @@ func (l *ledger) lookUp(ctx context.Context, partition int32, letters, holds []l
 		}
 		if found.Index == adminapi.IndexReady {
 			return found, nil
+		}
+
+		if l.findOnly != nil && l.only == nil {
+			if l.only, err = l.findOnly(ctx); err != nil {
+				return found, err
+			}
 		}
 		l.own[partition] = &letterlog.Ledger{Only: l.only}
 	}

@@ -77,7 +77,8 @@ const (
 	Uncertain Status = "uncertain"
 	NoRecord  Status = "no_record"
 	TooLarge  Status = "too_large"
-	// OtherTopic means that the record is from a topic that the group is not known to read.
+	// OtherTopic means that the record is from a topic that the group is not known to read, or holds its key
+	// in one that the caller may not read.
 	OtherTopic Status = "other_topic"
 	// NotHeld means that the record does not hold its key, or no longer for this failure.
 	NotHeld Status = "not_held"
@@ -131,6 +132,16 @@ func (l *Letter) setStatus(status Status, format string, args ...any) {
 func (l *Letter) close(status Status) {
 	l.Status = status
 	l.Problem = ""
+}
+
+// addIDs adds what letterlog.Ledger.Only needs to tell the dead letter's status.
+func (l *Letter) addIDs(only map[letterlog.ID]bool) {
+	if l.id != (letterlog.ID{}) {
+		only[l.id] = true
+	}
+	if l.HoldsKey {
+		only[l.hold.id()] = true
+	}
 }
 
 type header = letterlog.Header

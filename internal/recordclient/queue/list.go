@@ -110,7 +110,7 @@ func (q *Queue) judgeAll(ctx context.Context, log *topicLog, letters []Letter) {
 	for i := range letters {
 		at, _ := ParsePosition(letters[i].Position) // parseLetter has formatted it
 		byPartition[at.Partition] = append(byPartition[at.Partition], &letters[i])
-		l.only[letters[i].id] = true
+		letters[i].addIDs(l.only)
 	}
 
 	// After an error the other partitions are not asked, so that the page waits only once.

@@ -48,6 +48,9 @@ type Queue struct {
 	// Fetch reads records. If it is nil, Client does, without a limit on memory.
 	Fetch recordclient.FetchFunc
 	Now   func() time.Time
+	// AwaitTurn, unless nil, is called before Retry or Skip reads dead letters. Skip, and the retry of a
+	// named key, have checked the caller's right to write marks by then.
+	AwaitTurn func() error
 
 	// Warnings collects what the operations could not check, or found unsafe.
 	Warnings []string

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/letterlog"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/recordclient"
@@ -29,7 +30,7 @@ type run struct {
 	report func(Letter)
 
 	group group
-	// letters and ledger are nil for a group without a dead-letter topic.
+	// letters and ledger are nil for a group whose dead-letter topic is not set, or deleted.
 	letters *topicLog
 	ledger  *ledger
 	// held has the partitions that may have held keys, if all are selected.
@@ -47,12 +48,19 @@ type run struct {
 	// foreign and unselected count the records of the dead-letter topic that were passed over: those
 	// of other writers, and those from other topics. uncopied and unheld count NoRecord and NotHeld.
 	foreign, unselected, uncopied, unheld int64
+	// unordered counts the records with a key that an ordered queue has got through its retry topic.
+	unordered int64
 }
 
 // outgoing is a dead letter with the record that retries it, if it needs one.
 type outgoing struct {
 	Letter
 	retry record.Record
+
+	// For a held key, recorded is the state of its newest dead letter, and letterPartition has that letter
+	// if it is open.
+	recorded        letterlog.State
+	letterPartition int32
 }
 
 func lettersOf(all []*outgoing) []*Letter {
@@ -78,6 +86,13 @@ func (r *run) start(ctx context.Context) error {
 	if err := r.prepare(ctx); err != nil {
 		return err
 	}
+	if r.AwaitTurn != nil && r.ledger != nil {
+		if err := r.AwaitTurn(); err != nil {
+			return err
+		}
+	}
+
+	defer r.warnOfOrder()
 	if r.All() {
 		return r.settleAll(ctx)
 	}
@@ -108,18 +123,38 @@ func (r *run) prepare(ctx context.Context) (err error) {
 	// Held keys need neither of the queue's topics.
 	hasKeys := r.group.exists && r.group.ordered() || len(r.held)+len(r.Keys) > 0
 	name := r.group.effective[settings.DeadLetterTopicSetting]
+	keysSuffice := hasKeys && len(r.Positions) == 0
 	if name == "" {
-		if hasKeys && len(r.Positions) == 0 {
+		if keysSuffice {
 			return nil
 		}
 		return r.group.errNoLetters()
 	}
-	if r.letters, err = r.openDeadLetters(ctx, name); err != nil {
+	letters, err := r.openDeadLetters(ctx, name)
+	if keysSuffice && errors.Is(err, kerr.UnknownTopicOrPartition) {
+		r.warnf("%v", err)
+		return nil
+	}
+	if err != nil {
 		return err
 	}
+
+	r.letters = letters
 	r.ledger = newLedger(r.Queue, r.letters)
+	if !r.All() {
+		r.ledger.findOnly = r.selectedIDs
+	}
+
 	if r.goal == Skipped {
-		return r.checkVersion6(ctx)
+		if err := r.checkVersion6(ctx); err != nil || r.DryRun {
+			return err
+		}
+		return r.openMarks(ctx)
+	}
+	if len(r.Keys) > 0 && !r.DryRun {
+		if err := r.openMarks(ctx); err != nil {
+			return err
+		}
 	}
 
 	r.trusted = r.Topics
@@ -139,6 +174,36 @@ func (r *run) prepare(ctx context.Context) (err error) {
 		return nil
 	}
 	return err
+}
+
+// selectedIDs returns the IDs of the dead letters and holds that the selection names.
+func (r *run) selectedIDs(ctx context.Context) (map[letterlog.ID]bool, error) {
+	ids := make(map[letterlog.ID]bool)
+	for _, at := range r.Positions {
+		span, err := r.spanAt(ctx, at)
+		if err != nil {
+			return nil, err
+		}
+		err = r.letters.read(ctx, &span, func(stored *record.Record) bool {
+			letter, _ := parseLetter(r.Group, at.Partition, stored)
+			letter.addIDs(ids)
+			return true
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	for _, key := range r.Keys {
+		head, held, err := r.headAt(ctx, key.TopicPartition, batch.Offset(key.Offset))
+		if err != nil && !errors.Is(err, kerr.UnknownTopicOrPartition) {
+			return nil, err
+		}
+		if held {
+			ids[hold{at: key.TopicPartition, head: head}.id()] = true
+		}
+	}
+	return ids, nil
 }
 
 func (g group) ordered() bool { return g.effective[settings.ShareOrderSetting] == settings.OrderByKey }
@@ -194,20 +259,34 @@ func (r *run) warnOfOmissions() {
 		r.warnf("left out %s without a copy of the record, which can only be skipped", humanize.Count(r.uncopied, "dead letter"))
 	}
 	if r.unheld > 0 {
-		r.warnf("left out %s whose key is no longer held for that failure, and which can only be skipped", humanize.Count(r.unheld, "dead letter"))
+		r.warnf("left out %s whose key is no longer held for that failure; if no worker has processed such a record, "+
+			"do that from its dead letter before you skip it", humanize.Count(r.unheld, "dead letter"))
 	}
 }
 
+func (r *run) warnOfOrder() {
+	if r.unordered > 0 {
+		r.warnf("%s failed before the queue was ordered, and went through %s, out of the order of their keys",
+			humanize.Count(r.unordered, "record"), RetryTopic(r.Group))
+	}
+}
+
+// spanAt returns the span of one position, which is empty if the dead-letter topic does not have it.
+func (r *run) spanAt(ctx context.Context, at Position) (recordclient.Span, error) {
+	if at.Partition >= r.letters.partitions() {
+		return recordclient.Span{}, nil
+	}
+	all, err := r.letters.span(ctx, at.Partition)
+	return recordclient.Span{Partition: at.Partition, Next: max(at.Offset, all.Next), Until: min(at.Offset+1, all.Until)}, err
+}
+
 func (r *run) settleOne(ctx context.Context, at Position) error {
-	if at.Partition < r.letters.partitions() {
-		all, err := r.letters.span(ctx, at.Partition)
-		if err != nil {
-			return err
-		}
-		one := recordclient.Span{Partition: at.Partition, Next: max(at.Offset, all.Next), Until: min(at.Offset+1, all.Until)}
-		if n, err := r.settleBatch(ctx, &one); err != nil || n > 0 {
-			return err
-		}
+	span, err := r.spanAt(ctx, at)
+	if err != nil {
+		return err
+	}
+	if n, err := r.settleBatch(ctx, &span); err != nil || n > 0 {
+		return err
 	}
 
 	missing := Letter{Position: at.String()}
@@ -328,6 +407,9 @@ func (r *run) inSteps(ctx context.Context, all []*outgoing, act func(step []*out
 			if err == nil || o.Sent {
 				r.finish(o.Letter)
 			}
+			if o.Sent && o.retry.Key != nil && r.group.ordered() {
+				r.unordered++
+			}
 		}
 		if err != nil {
 			return err
@@ -356,7 +438,12 @@ func (r *run) finish(l Letter) {
 		if r.goal == Skipped {
 			l.Problem = "" // it concerns only a retry
 		}
-	case l.Status == NoRecord:
+	case l.Status == Skipped && r.goal == Retried && !r.All():
+		l.Problem = "it has been skipped; force (--force) retries it anyway"
+		if l.HoldsKey {
+			l.Problem = "it has been skipped, and its key has gone on without it"
+		}
+	case l.Status == NoRecord && !l.HoldsKey:
 		r.uncopied++
 	case l.Status == NotHeld && l.Reason != reasonHeld:
 		r.unheld++

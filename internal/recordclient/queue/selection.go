@@ -47,9 +47,10 @@ func (s Selection) All() bool { return len(s.Positions)+len(s.Keys) == 0 }
 
 // Fails reports whether a reported dead letter makes the call a failure. One that lacks its record or its
 // hold can never be retried, so it would make every later run for all of them fail. Retry warns of those
-// instead.
+// instead, unless a key stays held.
 func (s Selection) Fails(l Letter) bool {
-	return l.Problem != "" && (l.Status != NoRecord && l.Status != NotHeld || !s.All())
+	final := l.Status == NoRecord && !l.HoldsKey || l.Status == NotHeld
+	return l.Problem != "" && (!final || !s.All())
 }
 
 // Tally counts the dead letters that Retry or Skip has reported.

@@ -70,17 +70,27 @@ func (q *Queue) planRetryTopics(ctx context.Context, p *plan, topics []string) e
 		return err
 	}
 
+	// A start offset proves nothing, because any member leaves one in a topic of its own.
+	others := topicsOf(p.positions)
+	for _, m := range p.group.members {
+		others = append(others, m.Topics...)
+	}
+	slices.Sort(others)
+	others = slices.DeleteFunc(slices.Compact(others), func(topic string) bool { return topic == RetryTopic(q.Group) || slices.Contains(all, topic) })
+
 	value := strings.Join(all, ",")
-	if len(value) > retryTopicsBytesMax {
+	switch {
+	case len(listed) == 0 && len(others) > 0:
+		// The command may add a topic to an older queue. A first list with only that one would exclude the others.
+		q.warnf("the group also reads %s, so it gets no %s, and `oncemq group retry --all` goes by the workers' subscriptions; "+
+			"to list its topics, name them all here, or set that config", strings.Join(others, ", "), settings.RetryTopicsSetting)
+		return nil
+	case len(value) > retryTopicsBytesMax:
 		q.warnf("the names of the topics exceed the %d bytes of %s, so `oncemq group retry --all` may need --topic", retryTopicsBytesMax, settings.RetryTopicsSetting)
 		return nil
-	}
-	p.set[settings.RetryTopicsSetting] = value
-
-	// A start offset proves nothing, because any member leaves one in a topic of its own.
-	others := slices.DeleteFunc(topicsOf(p.positions), func(topic string) bool { return topic == RetryTopic(q.Group) || slices.Contains(all, topic) })
-	if len(others) > 0 {
+	case len(others) > 0:
 		q.warnf("the group has also read %s; `oncemq group retry --all` leaves out its dead letters unless you add it with --topic here", strings.Join(others, ", "))
 	}
+	p.set[settings.RetryTopicsSetting] = value
 	return nil
 }

@@ -12,6 +12,7 @@ import { content, name } from "../lib/text.js";
  * @typedef {object} Retried
  * @property {number} retried
  * @property {number} already_retried
+ * @property {number} [already_skipped]
  * @property {Record<string, number>} [topics]
  * @property {string[]} [warnings]
  */
@@ -84,12 +85,15 @@ function effect(group, letter) {
 }
 
 /** @param {Retried} result */
-function outcome({ retried, already_retried: earlier, topics = {}, warnings = [] }) {
+function outcome(result) {
+  const { retried, already_retried: earlier, already_skipped: skipped = 0 } = result;
+  const { topics = {}, warnings = [] } = result;
   return [
     notice(
       retried > 0 ? "good" : "info",
       `Retried ${plural(retried, "record")}.`,
       earlier > 0 && ` ${count(earlier)} had been retried before.`,
+      skipped > 0 && ` ${count(skipped)} had been skipped, and stayed so.`,
       Object.entries(topics).map(([topic, n]) => [` ${count(n)} came from `, name(topic), "."]),
     ),
     warnings.map((warning) => notice("warning", content(warning))),
