@@ -14,7 +14,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 )
 
 // lossyConn drops the writes that lose selects.
@@ -166,6 +168,44 @@ func TestPauseCannotWaitForLocksInHiddenTopics(t *testing.T) {
 
 		q.allowOnly("read,describe,alter_configs --group w")
 		q.want("group pause w --wait", exitFailure, "is paused, but may still have locked records", "DESCRIBE on all topics")
+	})
+}
+
+func TestResumeFailsBelowClusterVersion6(t *testing.T) {
+	inQueueTest(t, 1, func(q queueTest) {
+		q.cluster.StopAll()
+		old := func(_ int, cfg *broker.Config) { cfg.Listen, cfg.OldestVersion = q.brokers[0], true }
+		q.cluster = brokertest.Start(q.T, 1, brokertest.OnNetwork(q.net), old, smallInternalTopics, brokertest.Settings("wal.bytes=0"))
+
+		q.want("topic create t -p 1", 0)
+		q.newQueue(1)
+		q.want("group resume w", exitFailure, "cluster version 6")
+	})
+}
+
+func TestSkipOfAllLeavesARecordThatFailsDuringIt(t *testing.T) {
+	inQueueTest(t, 2, func(q queueTest) {
+		q.want("group alter w --config share.order=key", 0)
+		second := func(r *kgo.Record) *kgo.Record {
+			r.Partition = 1
+			return r
+		}
+		q.store(keyed("ann", "a1"), second(keyed("bob", "b1")))
+		q.work("w", "t", 2, kgo.AckReject)
+
+		// The skip in the first partition is delayed, and a record of the second fails meanwhile.
+		resume := make(chan struct{})
+		run := q.start(q.losing("resolve_holds", func(string) bool {
+			<-resume
+			return false
+		}), "group skip w --all --yes")
+		q.pause(100 * time.Millisecond)
+		q.store(second(keyed("cy", "c1")))
+		q.wantWork(kgo.AckReject, "c1")
+		close(resume)
+
+		run.want(exitFailure, "t:1:1 .* uncertain\n", "skipped 2 held keys")
+		q.want("group describe w", 0, "1 held key")
 	})
 }
 

@@ -31,6 +31,8 @@ const (
 	holdWait = 10 * time.Second
 	// headGapMax is how many offsets apart two heads may be, and still share a read.
 	headGapMax = 100
+	// skippedKeysMax limits the holds that a skip of all keeps in memory, at about 32 bytes each.
+	skippedKeysMax = 500_000
 )
 
 const (
@@ -90,7 +92,7 @@ func (r *run) headAt(ctx context.Context, at adminclient.TopicPartition, offset 
 	if len(page.Holds) == 0 || page.Holds[0].Offset != int64(offset) {
 		return share.Head{}, false, err
 	}
-	return share.Head{Offset: offset, Retries: page.Holds[0].Retries}, true, err
+	return headOf(page.Holds[0]), true, err
 }
 
 // stands reports whether a hold has yet to end.
@@ -103,8 +105,7 @@ func (r *run) stands(ctx context.Context, h hold) (bool, error) {
 func (r *run) describeHolds(ctx context.Context, at adminclient.TopicPartition, holds []adminapi.Hold) ([]*outgoing, error) {
 	all := make([]*outgoing, len(holds))
 	for i, h := range holds {
-		head := share.Head{Offset: batch.Offset(h.Offset), Retries: h.Retries}
-		all[i] = &outgoing{Letter: heldLetter(at, head)}
+		all[i] = &outgoing{Letter: heldLetter(at, headOf(h))}
 		all[i].Attempts = h.Attempts
 	}
 	if r.ledger == nil {
@@ -185,27 +186,72 @@ func (r *run) settleKey(ctx context.Context, key adminclient.RecordPosition) err
 	return r.settleHolds(ctx, all[0].letterPartition, all)
 }
 
-// settleBareKeys retries or skips the held keys of a partition that have no open dead letter.
-func (r *run) settleBareKeys(ctx context.Context, at adminclient.TopicPartition) error {
-	for from := int64(0); ; {
-		page, err := r.listHolds(ctx, at, from, share.HoldsMax)
-		if err != nil {
-			return err
-		}
-		all, err := r.describeHolds(ctx, at, page.Holds)
-		if err != nil {
-			return err
-		}
+// eachHoldPage calls visit with all held keys of the selected partitions, a page at a time.
+func (r *run) eachHoldPage(ctx context.Context, visit func(adminclient.TopicPartition, []adminapi.Hold) error) error {
+	for _, at := range r.held {
+		for from, more := int64(0), true; more; {
+			page, err := r.listHolds(ctx, at, from, share.HoldsMax)
+			if err != nil {
+				return err
+			}
+			if len(page.Holds) == 0 {
+				break
+			}
 
+			from = page.Holds[len(page.Holds)-1].Offset + 1
+			more = page.More
+			if err := visit(at, page.Holds); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// currentHolds returns the IDs of up to skippedKeysMax holds.
+func (r *run) currentHolds(ctx context.Context) (map[letterlog.ID]bool, error) {
+	ids := make(map[letterlog.ID]bool)
+	err := r.eachHoldPage(ctx, func(at adminclient.TopicPartition, holds []adminapi.Hold) error {
+		for _, h := range holds[:min(len(holds), skippedKeysMax-len(ids))] {
+			ids[hold{at: at, head: headOf(h)}.id()] = true
+		}
+		return nil
+	})
+	return ids, err
+}
+
+func headOf(h adminapi.Hold) share.Head {
+	return share.Head{Offset: batch.Offset(h.Offset), Retries: h.Retries}
+}
+
+// settleBareKeys retries or skips the held keys that have no open dead letter.
+func (r *run) settleBareKeys(ctx context.Context) (err error) {
+	// A skip is final, so it must not take a record that fails during the run, such as a skipped one's successor.
+	var confirmed map[letterlog.ID]bool
+	if r.goal == Skipped && !r.DryRun {
+		if confirmed, err = r.currentHolds(ctx); err != nil {
+			return err
+		}
+	}
+
+	return r.eachHoldPage(ctx, func(at adminclient.TopicPartition, holds []adminapi.Hold) error {
+		all, err := r.describeHolds(ctx, at, holds)
+		if err != nil {
+			return err
+		}
 		bare, err := r.bareKeys(ctx, all)
 		if err != nil {
 			return err
 		}
-		if err := r.settleHolds(ctx, 0, bare); err != nil || !page.More || len(page.Holds) == 0 { // no mark needs a partition
-			return err
+
+		for _, o := range bare {
+			if confirmed != nil && !confirmed[o.hold.id()] {
+				o.due = false
+				o.setStatus(Uncertain, "the record may have failed after the skip began; repeat the skip to give it up too")
+			}
 		}
-		from = page.Holds[len(page.Holds)-1].Offset + 1
-	}
+		return r.settleHolds(ctx, 0, bare) // they get no mark, so the partition does not matter
+	})
 }
 
 // bareKeys returns the held keys without an open dead letter. Those whose dead letter is closed are not due,

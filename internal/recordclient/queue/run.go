@@ -231,10 +231,8 @@ func (r *run) settleAll(ctx context.Context) error {
 	}
 
 	// For the same reason the keys without a dead letter come first, before any record can be held anew.
-	for _, at := range r.held {
-		if err := r.settleBareKeys(ctx, at); err != nil {
-			return err
-		}
+	if err := r.settleBareKeys(ctx); err != nil {
+		return err
 	}
 	for _, span := range spans {
 		for span.Next < span.Until {
