@@ -139,7 +139,8 @@ func (r *run) findLetters(ctx context.Context, partition int32, all []*outgoing)
 	}
 
 	for i, o := range all {
-		if o.recorded = found.States[i]; o.recorded == letterlog.Open {
+		o.recorded = found.States[i]
+		if o.recorded == letterlog.Open {
 			o.id = newest.Letters[i]
 			o.letterPartition = partition
 		}
