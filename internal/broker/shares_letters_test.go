@@ -143,6 +143,25 @@ func TestRejectedAndExhaustedRecordsOfEachCodecGetDeadLetters(t *testing.T) {
 	})
 }
 
+func TestMetricOfOpenDeadLettersEndsWhenItsUpdatesFail(t *testing.T) {
+	withShareCluster(t, func(t *testing.T, c *shareCluster) {
+		const open = `oncemq_share_group_open_dead_letters{group="billing",partition="0",topic="dlq.billing"} `
+		c.create(queueTopic, [][]int32{{1}})
+		c.create(letterTopic, [][]int32{{1}}, takesLetters)
+		c.create("retry.billing", [][]int32{{3}})
+		c.configureGroup(useLetters)
+		c.produceValues("a")
+		c.work(10*time.Second, rejectAll)
+		c.await(c.metrics(1), open+"1\n")
+
+		c.Stop(3)
+		pass(90 * time.Second)
+		if got := c.metrics(1)(); strings.Contains(got, open) {
+			t.Errorf("metrics while the retry topic cannot be read:\n%s\nwant no number of open dead letters", got)
+		}
+	})
+}
+
 func TestRecordsWaitUntilTheirDeadLetterTopicTakesThem(t *testing.T) {
 	withShareCluster(t, func(t *testing.T, c *shareCluster) {
 		c.create(queueTopic, [][]int32{{1, 2, 3}})

@@ -5,6 +5,7 @@ package command
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -12,10 +13,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/recordclient/queue"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 )
 
@@ -206,6 +210,28 @@ func TestSkipOfAllLeavesARecordThatFailsDuringIt(t *testing.T) {
 
 		run.want(exitFailure, "t:1:1 .* uncertain\n", "skipped 2 held keys")
 		q.want("group describe w", 0, "1 held key")
+	})
+}
+
+func TestSkipAwaitsItsTurnOnlyWithTheRightToWrite(t *testing.T) {
+	inQueueTest(t, 1, func(q queueTest) {
+		q.want(createQueue, 0)
+		client, _ := newClient(q.T, append(adminclient.Options(), kgo.SeedBrokers(q.cluster.Addr(1)), kgo.Dialer(q.dial))...)
+		defer client.Close()
+
+		errBusy := errors.New("busy")
+		admin := adminclient.New(client, adminclient.Timeouts{Request: time.Minute, Leader: time.Minute, Retry: time.Minute})
+		w := queue.Queue{Client: admin, Group: "w", Now: time.Now, AwaitTurn: func() error { return errBusy }}
+		wantError := func(want error) {
+			q.Helper()
+			if err := w.Skip(q.Context(), queue.Selection{}, func(queue.Letter) {}); !errors.Is(err, want) {
+				q.Errorf("Skip() = %v, want %v", err, want)
+			}
+		}
+
+		wantError(errBusy)
+		q.allowOnly("read,describe_configs --group w", "read --topic dlq.w")
+		wantError(kerr.TopicAuthorizationFailed)
 	})
 }
 
