@@ -57,6 +57,8 @@ func TestHeldKeysAreDescribedAndFailAWorkerThatIsToEnd(t *testing.T) {
 		q.want("group describe w --held 1 --json", 0, `"ordered":true,"held_keys":2,"blocked":3,`,
 			`"holds":\[{"position":"t:0:0","topic":"t","partition":0,"offset":0,"retries":0,"attempts":1,"waiting":3,"key":"ann"}\]`)
 		q.want("group describe w --held -1", 2, "--held must be from 0")
+		q.want("group skip typo t:0:0", 1, "does not exist")
+		q.want("group skip w t:9:0", 1, "the topic or its partition does not exist")
 		q.want("group reset w --topic t --to end", 0, "the group has 2 held keys, and 3 records behind them")
 
 		// The new record waits for the held keys.
@@ -64,6 +66,9 @@ func TestHeldKeysAreDescribedAndFailAWorkerThatIsToEnd(t *testing.T) {
 		q.sendKeyed("joe2")
 		q.want("consume t --share-group w -e", 1, "delivery has stopped in t/0: share.order has changed")
 		q.want("group describe w", 0, "\ndelivery has stopped in t/0: share.order has changed")
+
+		q.want("group pause w", 0)
+		q.want("group retry w t:0:0", 0, "the group is paused")
 	})
 }
 

@@ -84,7 +84,7 @@ func retryCommand() *cobra.Command {
 
 	flags := cmd.Flags()
 	flags.BoolVar(&o.selected.Force, "force", false, "also retry those whose status is uncertain, or skipped if they are named")
-	flags.IntVar(&o.selected.Rate, "rate", 0, "retry at most `N` records per second; 0 means no limit")
+	flags.IntVar(&o.selected.Rate, "rate", 0, "retry at most `N` records per second, not counting those behind a held key; 0 means no limit")
 	return cmd
 }
 
@@ -166,6 +166,9 @@ func (o *settleOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Con
 			shown = append(shown, letter)
 		}
 	})
+	if err != nil && ctx.Err() != nil {
+		err = cmdutil.ErrInterrupted
+	}
 	if err != nil {
 		err = fmt.Errorf("%s dead letters of group %s: %w", o.verb(), escape.Name(o.group), err)
 		if tally.Empty() {

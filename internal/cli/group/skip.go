@@ -21,8 +21,8 @@ In an ordered queue, a failed record with a key holds that key. The command give
 good, and the key continues with its next one. POSITION can then also be the record's
 TOPIC:PARTITION:OFFSET, as "oncemq group describe" shows it. That and --all need no dead letter.
 
-The command can be repeated. The exit code is 1 if a selected record cannot be skipped. The others are
-still skipped.
+It is safe to repeat the command. The exit code is 1 if a selected record cannot be skipped, which
+includes a TOPIC:PARTITION:OFFSET that no longer holds its key. The others are still skipped.
 
 ` + cmdutil.ClientHelp
 
@@ -47,6 +47,6 @@ func (o *settleOptions) confirmSkip(ctx context.Context, env cmdutil.Env) error 
 	if !o.all || o.yes || o.selected.DryRun {
 		return nil
 	}
-	return env.ConfirmAlways(ctx, "every selected record that has failed is dismissed, and one that holds its key can never be retried; --dry-run lists them",
+	return env.ConfirmAlways(ctx, "this dismisses all selected failed records, and the record of a held key cannot be retried afterward; --dry-run lists them",
 		fmt.Sprintf("Skip the failed records of group %s?", escape.Name(o.group)))
 }

@@ -113,7 +113,7 @@ func (s *Service) update(ctx context.Context, x *index, lookup bool, use func(*l
 	working := ctx
 	if lookup {
 		var cancel context.CancelFunc
-		working, cancel = context.WithTimeout(ctx, lookupWork)
+		working, cancel = context.WithTimeout(ctx, lookupWork) //nolint:forbidigo // this package is a shell
 		defer cancel()
 	}
 

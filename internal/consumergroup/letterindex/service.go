@@ -162,7 +162,7 @@ func (s *Service) Stats(ctx context.Context, limit int) (stats []Stat) {
 	led = led[:min(len(led), limit)]
 
 	// A read from a disk that hangs must not hold up the scrape.
-	ctx, cancel := context.WithTimeout(ctx, scrapeWait)
+	ctx, cancel := context.WithTimeout(ctx, scrapeWait) //nolint:forbidigo // this package is a shell
 	defer cancel()
 	s.calls.Go(func() {
 		defer cancel()
@@ -182,7 +182,7 @@ func (s *Service) Stats(ctx context.Context, limit int) (stats []Stat) {
 // with those whose logs it could not read.
 func (s *Service) updateAll(ctx context.Context, all []*index, timeout time.Duration, onFailure func(*index)) {
 	inParallel(ctx, len(all), func(i int) {
-		ctx, cancel := context.WithTimeout(ctx, timeout)
+		ctx, cancel := context.WithTimeout(ctx, timeout) //nolint:forbidigo // this package is a shell
 		defer cancel()
 		if _, err := s.update(ctx, all[i], false, func(*letterlog.Ledger) {}); err != nil {
 			onFailure(all[i])

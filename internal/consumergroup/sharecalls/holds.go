@@ -60,7 +60,7 @@ func (s *Service) serveHolds(ctx context.Context, q request) (reply, error) {
 // the keys come from the log. An operator needs the holds most when something is wrong, so a read that
 // fails or is slow only leaves keys out.
 func (s *Service) readRecordKeys(ctx context.Context, replica Replica, holds []share.Hold) [][]byte {
-	ctx, cancel := context.WithTimeoutCause(ctx, recordKeysTimeout, leadercall.ErrTimeout) //nolint:forbidigo // this package is a shell
+	ctx, cancel := context.WithTimeoutCause(ctx, recordKeysTimeout, leadercall.ErrTimeout)
 	defer cancel()
 
 	keys := make([][]byte, len(holds))

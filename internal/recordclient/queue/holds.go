@@ -175,7 +175,11 @@ func (r *run) settleKey(ctx context.Context, key adminclient.RecordPosition) err
 		missing := heldLetter(at, share.Head{Offset: batch.Offset(key.Offset)})
 		missing.due = false
 		missing.HoldsKey = false
-		missing.setStatus(NotHeld, "no key is held at this offset; `oncemq group describe` shows the held ones")
+		missing.setStatus(NotHeld, "no key is held at this offset: the record may be retried or skipped already, or have attempts left; "+
+			"`oncemq group describe` shows the held keys")
+		if err != nil {
+			missing.setStatus(NotHeld, "the topic or its partition does not exist")
+		}
 		r.report(missing)
 		return nil
 	}

@@ -114,6 +114,13 @@ func (r *run) prepare(ctx context.Context) (err error) {
 	if r.group, err = r.describeGroup(ctx); err != nil {
 		return err
 	}
+	if len(r.Keys) > 0 && !r.group.exists {
+		return r.group.errNoLetters()
+	}
+	if r.goal == Retried && !r.DryRun && r.group.effective[settings.SharePausedSetting] == "true" {
+		r.warnf("the group is paused, so it gets the retried records only when it is resumed, and then all at once")
+	}
+
 	if r.All() && r.group.exists {
 		if r.held, err = r.heldPartitions(ctx); err != nil {
 			return err

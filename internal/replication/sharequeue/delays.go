@@ -2,7 +2,6 @@ package sharequeue
 
 import (
 	"container/heap"
-	"math/rand/v2"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -87,11 +86,11 @@ func (q *queue) delay(now time.Time, span sharestate.Change, elapsed time.Durati
 	}
 }
 
-// fraction returns a number from 0 to 1 that looks random, and that every leader computes alike.
+// fraction returns a number from 0 to 1 that every leader computes alike. Multiples of the golden ratio
+// spread evenly.
 func fraction(offset batch.Offset, returned int64) float64 {
-	var source rand.PCG
-	source.Seed(uint64(returned), uint64(offset))
-	return float64(source.Uint64()>>11) / (1 << 53)
+	const goldenRatio = 0x9e3779b97f4a7c15 // its fractional part, times 2^64
+	return float64((uint64(offset)+uint64(returned))*goldenRatio>>11) / (1 << 53)
 }
 
 // endDelays makes the records available whose delay is over.
