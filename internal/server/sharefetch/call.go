@@ -2,6 +2,7 @@ package sharefetch
 
 import (
 	"iter"
+	"maps"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -67,7 +68,13 @@ type partitionCall struct {
 }
 
 func (h *Handler) newCall(c *request.Call, s *session, epoch int32, renews bool) *call {
-	config := share.ConfigOf(h.Config.Settings, h.Node.Topics().GroupSettings(s.key.group))
+	// Parsing the settings takes a twentieth of a small request's time, so it happens only after a change.
+	if stored := h.Node.Topics().GroupSettings(s.key.group); s.config == nil || !maps.Equal(stored, s.stored) {
+		s.config = new(share.ConfigOf(h.Config.Settings, stored))
+		s.stored = stored
+	}
+
+	config := s.config
 	return &call{
 		Handler:      h,
 		c:            c,

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/sharemembers"
+	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/errcode"
@@ -53,6 +54,9 @@ type session struct {
 	partitions   map[metadata.PartitionID]*partition
 	fetched      []*partition
 	lastAttempts lastAttempts
+	// config is the group's, as of its stored settings.
+	config *share.Config
+	stored metadata.Settings
 	// requests counts the fetches, each of which starts with another partition.
 	requests int
 	// room is the number of partitions that the session has memory for. A map never shrinks.
