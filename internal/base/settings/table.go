@@ -205,7 +205,7 @@ var table = []Setting{
 		putDuration(func(v *Values) *time.Duration { return &v.ShareLockDurationMin }, time.Millisecond)},
 	{"group.share.min.session.timeout.ms", integer, "45000", 1, math.MaxInt32, static, "", "Minimum session timeout, for the broker and for a share group.",
 		putDuration(func(v *Values) *time.Duration { return &v.ShareSessionMin }, time.Millisecond)},
-	{"group.share.partition.max.record.locks", integer, "2000", 100, 10_000, static, "", "Maximum number of records of one partition that a share group has delivered and not finished.",
+	{"group.share.partition.max.record.locks", integer, "2000", 100, 10_000, static, "", "Maximum number of records of one partition that a share group has locked, or that await a dead letter. Delayed and held records do not count.",
 		putNumber(func(v *Values) *int64 { return &v.ShareLocks })},
 	{"group.share.record.lock.duration.ms", integer, "30000", 1000, 3_600_000, static, "", "Time for which a delivered record is locked to a member of a share group.",
 		putDuration(func(v *Values) *time.Duration { return &v.ShareLockDuration }, time.Millisecond)},
