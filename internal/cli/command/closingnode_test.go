@@ -38,7 +38,7 @@ var clientCommandLines = []string{
 	"group create w --share --topic keyed",
 	"group retry w --all",
 	"group skip w --all --yes",
-	"group pause w --wait",
+	"group pause w",
 	"group resume w",
 	"group list",
 	"group describe g",
