@@ -4,6 +4,7 @@ package nodesim
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -65,11 +66,23 @@ func (q queueHistory) checkSuccessor(previous sighting, got *op) {
 
 	passed := slices.ContainsFunc(q.resets, func(reset *op) bool { return previous.offset < reset.offset && reset.start <= got.end })
 	switch {
-	case q.mayBeAccepted(previous, since, got.end), q.mayBeResolved(shareSkip, previous.offset, since, got.end):
+	case q.mayBeAccepted(previous, since, got.end), q.mayBeAcceptedLate(previous, since, got.end),
+		q.mayBeResolved(shareSkip, previous.offset, since, got.end):
 		q.counts[ordersVerified]++
 	case !passed && !q.mayBeSkipped(previous):
 		q.report(keyOvertaken, append(slices.Clone(q.byOffset[previous.offset]), got)...)
 	}
+}
+
+// mayBeAcceptedLate reports whether an earlier accept without a response may have arrived in a period. It
+// succeeds if its member has the record again, in a new session that has reached the same epoch.
+func (q queueHistory) mayBeAcceptedLate(seen sighting, from, until time.Duration) bool {
+	return slices.ContainsFunc(q.byOffset[seen.offset], func(ack *op) bool {
+		isArrival := func(o *op) bool {
+			return o.kind == delayed && o.topic == ack.topic && strings.Contains(o.detail, " Share") && max(from, ack.start) <= o.end && o.start <= until
+		}
+		return ack.ack == share.Accept && ack.value == seen.value && ack.code == noResponse && slices.ContainsFunc(q.history.ops, isArrival)
+	})
 }
 
 // mayBeResolved reports whether an operator may have retried or skipped an offset in a period.
@@ -101,6 +114,10 @@ func TestCheckerOrderedQueues(t *testing.T) {
 		{"in order", nil, calm, []*op{acked(4, 0, share.Accept)}},
 		{"accepted too late", overtaken, calm, []*op{acked(14, 0, share.Accept)}},
 		{"accepted without the lock", overtaken, calm, []*op{acked(4, 0, share.Accept).fails(kerr.InvalidRecordState.Code), acked(14, 0, share.Accept)}},
+		{"the accept is lost", overtaken, calm, []*op{acked(4, 0, share.Accept).fails(noResponse), got(6, 0, 2)}},
+		{"the accept arrives late", nil, calm, []*op{
+			acked(4, 0, share.Accept).fails(noResponse), got(6, 0, 2), at(8, op{kind: delayed, detail: "worker ShareFetch"}),
+		}},
 
 		{"skipped", nil, calm, []*op{acked(4, 0, share.Reject), resolved(6, shareSkip)}},
 		{"only has a dead letter", []rule{recordSkipped, keyOvertaken}, calm, []*op{acked(4, 0, share.Reject)}},
