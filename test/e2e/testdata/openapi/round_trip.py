@@ -102,6 +102,10 @@ def queue() -> None:
     assert call("create_group", body=group, status=201).subscribe == ["payments", "retry.workers"]
     assert call("list_dead_letters", "workers").dead_letters == []
     assert call("retry_dead_letters", "workers", body=models.RetryRequest(all_=True)).retried == 0
+    assert call("skip_dead_letters", "workers", body=models.SkipRequest(all_=True)).skipped == 0
+    assert call("list_held_keys", "workers").holds == []
+    assert call("pause_group", "workers").paused
+    assert not call("resume_group", "workers").paused
 
 
 def resolve() -> None:
