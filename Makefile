@@ -9,7 +9,8 @@ MODULES := . test/conformance/go
 
 # The packages whose goroutines share state. soak-race covers all packages.
 CONCURRENT := ./producer $(addprefix ./internal/,base/loglimit base/memlimit base/workqueue \
-	checklist/collect cluster/... consumergroup/coordinator consumergroup/sharecalls coordination httplimit httpserver/... mirror \
+	checklist/collect cluster/... consumergroup/coordinator consumergroup/letterindex consumergroup/sharecalls \
+	coordination httplimit httpserver/... mirror \
 	replication/catchup replication/partition replication/raftgroup security/audit security/oauth server/... \
 	storage/offlinelog storage/raftlog tools/localcluster transaction/txncalls transaction/txncoord)
 
