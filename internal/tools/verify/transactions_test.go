@@ -7,7 +7,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 	"github.com/oncemq/oncemq/oncemqtest"
 )
 
@@ -32,9 +35,19 @@ func setTransactions(t *testing.T, addr string, on bool) {
 // transactionalRun starts a cluster with transactions, and returns the options of the shortest run.
 func transactionalRun(t *testing.T, nodes int) Options {
 	t.Helper()
-	addr := oncemqtest.Start(t, oncemqtest.Nodes(nodes), oncemqtest.Setting("transaction.state.log.num.partitions", "2")).Addrs()[0]
-	setTransactions(t, addr, true)
-	o := shortRun(t, addr)
+	addrs := oncemqtest.Start(t, oncemqtest.Nodes(nodes), oncemqtest.Setting("transaction.state.log.num.partitions", "2")).Addrs()
+	setTransactions(t, addrs[0], true)
+
+	// Only the node that has responded is sure to have applied the change.
+	for _, addr := range addrs {
+		node := connect(t, addr).SeedBrokers()[0]
+		nodetest.Eventually(t, addr+" offers transactions", func() bool {
+			versions, err := (&kmsg.ApiVersionsRequest{ClientSoftwareName: "test", ClientSoftwareVersion: "1"}).RequestWith(t.Context(), node)
+			return err == nil && kversion.FromApiVersionsResponse(versions).HasKey(int16(kmsg.EndTxn))
+		})
+	}
+
+	o := shortRun(t, addrs[0])
 	o.Topic.Partitions, o.Transactions = 3, true
 	return o
 }
