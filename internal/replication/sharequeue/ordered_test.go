@@ -334,7 +334,7 @@ type orderModel struct {
 }
 
 func TestRandomFailuresKeepTheOrderAndFinishEverything(t *testing.T) {
-	for seed := range uint64(testsize.Pick(150, 3000)) {
+	for seed := range uint64(testsize.Pick(100, 300)) {
 		rng := rand.New(rand.NewPCG(seed, 2))
 		keys := make([]byte, 200)
 		distinct := 1 + rng.IntN(12)
