@@ -25,7 +25,7 @@ type Config struct {
 }
 
 // ConfigOf returns the settings of a group with the given overrides, which may be nil, on a node
-// that was started with the settings in broker. It is cheap enough for every request.
+// that was started with the settings in broker. It parses them, so requests keep the result.
 //
 // Reset and the delivery limit, delays and isolation level of Settings are right only if own has the
 // notes of settings.ShareDefaults.

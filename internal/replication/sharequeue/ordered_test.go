@@ -141,6 +141,31 @@ func TestResolutionThatAFailoverLosesIsNotConfirmed(t *testing.T) {
 	f.wantHolds(share.Hold{Attempts: 1, Waiting: 1})
 }
 
+func TestResolutionThatCannotBeWrittenLeavesTheHold(t *testing.T) {
+	for want, fault := range map[error]func(*fixture, bool){
+		share.ErrDiskFull:  func(f *fixture, on bool) { f.full = on },
+		share.ErrNotLeader: func(f *fixture, on bool) { f.stale = on },
+	} {
+		f := newOrderedFixture(t, "AA")
+		f.next("offset 0 (attempt 1)", share.Reject)
+
+		fault(f, true)
+		var got error
+		f.step(func(now time.Time) {
+			skip := share.Resolution{Group: testGroup, ID: f.position.ID, Heads: []share.Head{{}}, Skip: true}
+			f.leader.Resolve(now, skip, func(_ []share.Resolved, err error) { got = err })
+		})
+		if !errors.Is(got, want) {
+			t.Errorf("the skip ends with %v, want %v", got, want)
+		}
+
+		fault(f, false)
+		f.next(nothing, 0)
+		f.wantResolved(share.Applied, true, share.Head{})
+		f.next("offset 1 (attempt 1)", share.Accept)
+	}
+}
+
 func TestBacklogBehindAHeldKeyTakesNoMemoryAndArrivesInOrder(t *testing.T) {
 	holdBacklog(t, batch.Offset(testsize.Pick(50_000, 1_000_000)), 20_000)
 }
